@@ -134,11 +134,12 @@ def test_a_footer_torn_at_any_byte_is_written_again(tmp_path: Path) -> None:
 
 
 def test_operations_missing_between_segments_are_named(tmp_path: Path) -> None:
-    for name, groups in (("long", 12), ("short", 3)):
-        with Log.open(tmp_path / name, create=True, segment_size="16KiB", compression="none") as log:
-            for _ in range(groups):
-                log.append(bytes(3000)).wait()
+    with Log.open(tmp_path / "long", create=True, segment_size="16KiB", compression="none") as log:
+        for _ in range(12):
+            log.append(bytes(3000)).wait()
     # As if the first segment had lost its end, which can be where nothing was synced.
+    with Log.open(shutil.copytree(tmp_path / "long", tmp_path / "short")) as log:
+        log.truncate_after(3)
     shutil.copy(tmp_path / "short" / "wal-000000001", tmp_path / "long" / "wal-000000001")
     with pytest.raises(MissingOperations, match="operation 3 is followed by operation 6"):
         Log.open(tmp_path / "long")
@@ -197,7 +198,7 @@ def test_writes_after_a_recovered_segment_survive_wherever_its_footer_fell(tmp_p
             assert [payload[:3] for payload in contents(log)] == [b"old", b"new"], fate
 
     split = 0
-    for size in range(360, 420, 4):
+    for size in range(324, 384, 4):
         segment = killed(tmp_path / str(size), [[b"old" + bytes(size)]])
         start, end = {"wal-000000001": segment.read_bytes()}, offsets(segment)[-1]
         disk = RecordingDisk()
