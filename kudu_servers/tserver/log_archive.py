@@ -7,7 +7,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_replica.shared import TabletOptions
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.wal.archive.options import ArchiveOptions
+from kudu_storage.wal.archive_options import ArchiveOptions
 
 
 def archive_of(flags: Flags) -> ArchiveOptions | None:

@@ -79,7 +79,7 @@ from kudu_storage.wal.tail_reader import LogFollower, wait_written
 if TYPE_CHECKING:
     from datetime import timedelta
 
-    from kudu_storage.wal.archive.log_archive import LogArchive
+    from kudu_storage.wal.archive_port import Archive
 
 __all__ = ["Log", "check_log_options"]
 
@@ -774,16 +774,16 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
 
 
 def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHeader,
-                writer: LogWriter) -> LogArchive | None:
+                writer: LogWriter) -> Archive | None:
     if options.archive is None:
         return None
-    archive: LogArchive = importlib.import_module("kudu_storage.wal.archive.log_archive").LogArchive(
+    archive: Archive = importlib.import_module("kudu_storage.wal.archive.log_archive").LogArchive(
         options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
         is_synced=options.durability != OS)
     return archive
 
 
-def _release(directory: LogDirectory, archive: LogArchive | None) -> None:
+def _release(directory: LogDirectory, archive: Archive | None) -> None:
     """Archive what a closed writer has left, and unlock the directory."""
     try:
         if archive is not None:
@@ -811,7 +811,7 @@ def _log_loss(writer: LogWriter) -> None:
         logging.getLogger(__name__).warning("%s", error)
 
 
-def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: LogArchive | None) -> None:
+def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: Archive | None) -> None:
     """Close a log that was left open, at interpreter exit or when it is garbage collected."""
     with uninterrupted:
         try:

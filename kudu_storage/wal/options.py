@@ -1,7 +1,6 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
 from __future__ import annotations
 
-import importlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -11,7 +10,7 @@ from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
 
 if TYPE_CHECKING:
-    from kudu_storage.wal.archive.options import ArchiveOptions
+    from kudu_storage.wal.archive_options import ArchiveOptions
 
 
 class _Default(str):
@@ -86,9 +85,9 @@ def check_archive(archive: object, timeout: object, *, read_only: bool = False) 
     if read_only:
         raise InvalidArgument("cannot archive the log with read_only=True",
                               advice="pass archive where it is opened for writing")
-    parsed: ArchiveOptions = importlib.import_module("kudu_storage.wal.archive.options").ArchiveOptions.of(
-        archive, timeout)
-    return parsed
+    from kudu_storage.wal.archive_options import ArchiveOptions  # Other logs start faster without it.
+
+    return ArchiveOptions.of(archive, timeout)
 
 
 def check_types(**arguments: tuple[object, type]) -> None:

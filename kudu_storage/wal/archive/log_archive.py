@@ -31,9 +31,10 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
-from kudu_storage.wal.archive.options import ArchiveOptions
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
 from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
+from kudu_storage.wal.archive_options import ArchiveOptions
+from kudu_storage.wal.archive_port import Archive
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
@@ -78,7 +79,7 @@ class _Outdated(Exception):
     """The log was truncated or closed while a thread worked for it."""
 
 
-class LogArchive:
+class LogArchive(Archive):
     """Call `start()` once the log is open. It is thread-safe. Raises InvalidArgument.
 
     Args:

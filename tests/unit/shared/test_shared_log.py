@@ -89,7 +89,8 @@ def use_everything(log):
     for refused in (lambda: log.append("text"), lambda: log.append_many([]), lambda: log.get(1), lambda: log.get(99),
                     lambda: log.get("1"), lambda: list(log.read(99)), lambda: next(log.tail(1)),
                     lambda: log.anchor(1, "late"), lambda: log.drop_consumer("mail"), lambda: log.append(b"").wait("1"),
-                    lambda: log.append_replicate(replicate(2, 99)), lambda: setattr(log, "term", 1)):
+                    lambda: log.append_replicate(replicate(2, 99)), lambda: setattr(log, "term", 1),
+                    lambda: log.flush_archive(60)):
         yield outcome_of(refused)
     log.close()
     yield [outcome_of(act) for act in (lambda: log.append(b"x"), lambda: log.get(11), log.flush, log.close)]

@@ -6,9 +6,11 @@ from support.servers.tablet_calls import Caller, tablet_id
 from support.servers.web_pages import samples_at, value_of
 from support.waiting import in_loop, until, until_result
 
+from kudu_servers.base.health import SERVICE
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
+from kudu_storage.rpc import Proxy
 from kudu_storage.wal.reader import open_segment
 
 ALONE = ("--tserver_master_addrs=", "--rpc_bind_addresses=127.0.0.1:0")
@@ -35,17 +37,19 @@ async def test_a_quiet_replica_is_archived_and_a_failing_archive_is_reported(tmp
         async def metric(name):
             return value_of(await samples_at(server), f"kudu_tablet_log_archive_{name}")
 
+        async def health():
+            return (await Proxy(caller.channel, SERVICE).call("CheckHealth", pb.CheckHealthRequestPB())).message
+
         await caller.create(1)
         await caller.write(1, range(10))
         server.manager.find(ONE).store.log.writer.roll(1)
         await until_result(lambda: metric("failing"))
-        (failure,) = server._base.health.archive_failures()
-        assert "Not a directory" in failure and await metric("pending_bytes") > 0
+        assert "Not a directory" in (await health()).archive_failure and await metric("pending_bytes") > 0
         archive.unlink()
         await caller.write(1, range(10, 20))
         last = server.manager.find(ONE).store.log.last.index
         await until(lambda: last in committed_in(timeline))
-        assert not await metric("failing") and not server._base.health.archive_failures()
+        assert not await metric("failing") and not (await health()).archive_failure_count
         await caller.write(1, range(20, 30))
         await caller.channel.close()
     assert last + 1 in committed_in(timeline)

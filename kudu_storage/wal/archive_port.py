@@ -1,0 +1,36 @@
+"""What a log needs of its archive. The package `archive` builds on the log's readers, so the log imports it by name."""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.wal.retention import ArchiveFacts
+
+
+class Archive(Protocol):
+    """archive/log_archive.py implements and documents it."""
+
+    archived: int
+
+    @property
+    def error(self) -> KuduStorageError | None: ...
+
+    def facts(self) -> ArchiveFacts: ...
+
+    def stats(self) -> dict[str, Any]: ...
+
+    def start(self) -> None: ...
+
+    def hurry(self) -> None: ...
+
+    def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None: ...
+
+    def catch_up(self, patience_s: float) -> KuduStorageError | None: ...
+
+    def suspend(self) -> None: ...
+
+    def resume(self, writer: LogWriter) -> None: ...
+
+    def close(self) -> None: ...
