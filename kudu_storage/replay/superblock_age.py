@@ -9,6 +9,7 @@ A2  Each superblock has a generation, and the index from which it needs the log.
     to be older, the missing operations may have changed rows.
 A3  When a Kudu server starts, it marks the changes that are flushed and forgets their stores. A marked change that is
     later than all flushed ones, and too young for history GC, was flushed after this superblock, and others may be too.
+    Its age does not matter if the superblock is known to be older.
 A4  No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap
     could not tell which.
 """
@@ -59,7 +60,9 @@ def require_current_superblock(named: NamedStores, path: str) -> None:
 
 
 def _is_older(read: ReadReplica, superblock: Superblock) -> bool:
-    named = read.replayer.named
+    named, last, term = read.replayer.named, read.replayer.tally.last_opid, read.report.current_term
+    if last is not None and term is not None and last[0] > term:
+        return True     # The consensus metadata beside it is older, since a term is durable before its operations.
     # An empty MemRowSet is replaced without a flush by each ALTER, and by a flush that has not finished.
     next_memrowset_id_max = superblock.last_durable_mrs_id + 2 + superblock.schema_version
     return (read.log.generation > extras_of(superblock.message).generation or named.later_rowset_id >= 0
@@ -82,7 +85,7 @@ def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> boo
     marked = read.replayer.marked_timestamp
     if not marked:
         return False
-    if marked > read.log.backup_timestamp > 0:
+    if marked > read.log.backup_timestamp > 0 or _is_older(read, superblock):
         return True
     if superblock.schema_version > read.log.segments[0].header.schema_version:
         return False        # A compaction forgets the changes of a dropped column.

@@ -72,7 +72,9 @@ def test_restored_data_files_beside_a_collected_log_give_the_right_rows_or_none(
             assert not read_only or replay(copy, data_dirs=[copy]).report.problems
 
 
-def test_inserts_that_were_flushed_and_collected_since_the_copy_are_missed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("without", ["older term", "hidden files"])
+def test_inserts_that_were_flushed_and_collected_since_the_copy_are_missed(tmp_path: Path, without: str) -> None:
+    """Either the term or the superblock's generation is evidence enough."""
     life = Life.begin(tmp_path, 0)
     with life.open(archive=None) as tablet:
         write(tablet, "insert", 0)
@@ -84,7 +86,13 @@ def test_inserts_that_were_flushed_and_collected_since_the_copy_are_missed(tmp_p
     with life.open(archive=None) as tablet:
         tablet.flush()
         tablet.log.gc()
-    done = CliRunner().invoke(command, [str(with_later_log(life, copy)), "--rebuild", str(tmp_path / "rebuilt")])
+    with_later_log(life, copy)
+    if without == "older term":
+        shutil.copytree(life.live / "consensus-meta", copy / "consensus-meta", dirs_exist_ok=True)
+    else:
+        for path in copy.glob("wals/*/.kudu-storage.*"):
+            path.unlink()
+    done = CliRunner().invoke(command, [str(copy), "--rebuild", str(tmp_path / "rebuilt")])
     assert done.exit_code == 1 and "not rebuilt" in done.output and "older than the log" in done.output
     with pytest.raises(OutdatedSuperblock, match="operations between them are missing"):
         Tablet.open(copy)
