@@ -57,7 +57,7 @@ def cancel(_):
 @pytest.mark.sampled
 @pytest.mark.parametrize("part", range(4))
 @pytest.mark.parametrize("run", ["first", "repeated", "repeated without exchange"])
-@pytest.mark.parametrize("kind", [OfLog, OfTablet])
+@pytest.mark.parametrize("kind", [OfLog, pytest.param(OfTablet, marks=pytest.mark.slow)])
 def test_a_power_cut_leaves_the_old_or_the_new_backup(kind, run, part, tmp_path):
     root, disk, source = tmp_path / "backups", RecordingDisk(), kind(tmp_path / "source")
     root.mkdir()

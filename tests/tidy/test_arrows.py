@@ -32,7 +32,7 @@ ARROWS = {
         "bootstrap": "replay",
         "tablet_lifecycle": "_native fs wal tablet replay",
         "embedded_tablet": "_native table query changes fs wal cfile tablet tablet_copy_files replay tablet_lifecycle",
-        "embedded_backup": "_native object_stores fs wal cfile replay tablet_lifecycle embedded_tablet",
+        "embedded_backup": "_native object_stores fs wal cfile tablet replay tablet_lifecycle embedded_tablet",
         "shared": "_native table changes fs wal tablet embedded_tablet",
         "directories": "_native table query fs wal tablet embedded_tablet",
         "tablet_replica_files": "_native fs wal tablet tablet_copy_files replay tablet_lifecycle",

@@ -48,6 +48,7 @@ from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.protos import pb
+from kudu_storage.replay.superblock_age import generation_file
 from kudu_storage.tablet_lifecycle import read_times
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 
@@ -223,6 +224,8 @@ class _TabletsBackup:
         copy.write_positions(tablet.log, model)
         if tablet.read_time_bound:
             copy.write_number(os.path.join(copy.directory, read_times.FILE), tablet.read_time_bound, model)
+        if tablet.later_generation:
+            copy.write_number(generation_file(copy.directory).path, tablet.later_generation, model)
         for name, content in tablet.server_files.items():
             self._destination.write(os.path.join(copy.directory, name), content, model)
         superblock = pb.TabletSuperBlockPB()

@@ -3,6 +3,8 @@
 T1  The superblock is the same before the log is listed and after its end is fixed. So the log has every COMMIT that the
     superblock's stores need, and none that only a later superblock explains (held_files.H1).
 T2  The consensus metadata and the bound of the read timestamps are no older than the log.
+T3  The log's record of the latest generation is kept only if it shows that the superblock is outdated
+    (superblock_age.A2). Without it, the backup of such a source could pass verification and have wrong rows.
 """
 from __future__ import annotations
 
@@ -21,6 +23,8 @@ from kudu_storage.fs.files.encryption import read_content
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.protos import pb
+from kudu_storage.replay.superblock_age import generation_file
+from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.tablet_lifecycle import read_times
 from kudu_storage.tablet_lifecycle.open_checks import check_superblock
 from kudu_storage.wal.number_file import NumberFile
@@ -70,6 +74,7 @@ class PinnedTablet:
     consensus_path: Path
     log: PinnedLog
     read_time_bound: int
+    later_generation: int       # or 0 (T3)
     server_files: dict[str, bytes]      # plaintext, by name
 
 
@@ -94,7 +99,7 @@ def _pin(roots: ServerRoots, tablet_id: str, held: contextlib.ExitStack) -> Pinn
     directory = str(files.log_dir or files.wal_dir)
     with SuperblockWatch(files.superblock_path) as watch:
         check_superblock(watch.superblock, tablet_id, files.superblock_path)
-        server_files = _server_files(directory)
+        server_files, generation = _server_files(directory), generation_file(directory).number
         try:
             log = held.enter_context(pinned_log(directory))
         except KuduStorageError:
@@ -107,7 +112,7 @@ def _pin(roots: ServerRoots, tablet_id: str, held: contextlib.ExitStack) -> Pinn
         raise NotFound("the replica has no log segments", path=directory, advice="mount their disk, or restore them")
     return PinnedTablet(watch.superblock, files.superblock_path, read_consensus_metadata(cmeta_of(files)).message,
                         cmeta_of(files), log, NumberFile(os.path.join(directory, read_times.FILE)).number,
-                        server_files)
+                        generation if generation > extras_of(watch.superblock.message).generation else 0, server_files)
 
 
 def _server_files(directory: str) -> dict[str, bytes]:

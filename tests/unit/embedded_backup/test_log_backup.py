@@ -124,9 +124,10 @@ def test_a_consumer_continues_no_later_than_it_was(log, out):
         assert restored.consumers()["mailer"].position == position
 
 
-def test_log_gc_at_the_opening_of_a_backup_keeps_what_the_program_had_anchored(log, out):
-    log.anchor(3, "program")
-    log.backup(out)
+def test_log_gc_at_the_opening_of_a_backup_keeps_what_the_program_had_anchored(out, tmp_path):
+    with filled_log(tmp_path / "log", 4, auto_gc=True) as log:
+        log.anchor(3, "program")
+        log.backup(out)
     assert NumberFile(str(out / ANCHORED_NAME)).number == 3
 
 

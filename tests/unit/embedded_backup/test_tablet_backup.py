@@ -27,6 +27,7 @@ from kudu_storage.errors import (
     DirectoryLocked,
     InvalidArgument,
     NotFound,
+    OutdatedSuperblock,
     TabletClosed,
     Unsupported,
     WaitTimeout,
@@ -141,6 +142,7 @@ def test_a_flush_between_the_superblock_and_the_logs_end_is_noticed(tablet, out,
     require_same(out, tablet)
 
 
+@pytest.mark.slow
 def test_a_writer_that_always_wins_leads_to_an_error_and_no_backup(tablet, out, tmp_path):
     def rewrite(_):
         upsert(tablet, [1], "again")
@@ -173,7 +175,8 @@ def test_a_backup_beside_flushes_and_compactions_is_one_state_with_all_acknowled
     assert all(found in states[acknowledged:] for acknowledged, found in taken)
 
 
-@pytest.mark.parametrize("missing", [None, "punch_hole", "link", "exchange"])
+@pytest.mark.parametrize("missing", [None, *(pytest.param(call, marks=pytest.mark.slow)
+                                             for call in ("punch_hole", "link", "exchange"))])
 def test_repeated_backups_copy_what_is_new_and_do_not_grow(missing, tablet, out, tmp_path):
     disk, rng = RecordingDisk(), random.Random(2)
     if missing is not None:
@@ -258,7 +261,7 @@ def test_a_source_that_would_not_open_is_refused(opened_bytes_max, out, tmp_path
             tablet.flush()
         assert tablet.log.gc()
     superblock.write_bytes(older)
-    with pytest.raises(CorruptionError):
+    with pytest.raises(OutdatedSuperblock):
         backup_directory(tmp_path / "data", out)
 
 

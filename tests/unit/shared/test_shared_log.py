@@ -79,6 +79,7 @@ def use_everything(log):
     yield [(block.first_index, block.data, list(block.offsets)) for block in log.payload_blocks(7)]
     with log.consumer("mail", from_index=8, timeout=0) as mail:
         yield next(mail).index, mail.commit(), log.consumers(), log.stats()["consumers"]
+    yield log.backup(f"{log.path}.backup").last, asyncio.run(log.abackup(f"{log.path}.backup")).copied_bytes
     log.truncate_after(7)
     log.drop_consumer("mail")
     for _ in range(4):

@@ -96,6 +96,7 @@ def use_everything(tablet):
     with tablet.transaction() as transaction:
         transaction.upsert((1, "in a transaction"))
     yield tablet.increment(1, {"age": 1}), tablet.get(1), tablet.version_column
+    yield tablet.backup(f"{tablet.path}.backup").last == tablet.log.last
     for refused in (lambda: tablet.get("text"), lambda: tablet.get((1, 2)), lambda: tablet.new_insert({"other": 1}),
                     lambda: tablet.alter(alterer), lambda: tablet.get(1, at="now"), lambda: tablet.get_many(1),
                     lambda: tablet.scanner().set_projected_column_names(["other"]).count()):
