@@ -1,6 +1,6 @@
 """The rate of a tablet's writer during a backup, over its rate without one, and the backup's time and memory.
 
-    python bench tablet.backup [--size 1GiB] [--rounds 5] [--writers small bulk] [--backups thread command] [--dir DIR]
+    python bench tablet.backup [--size 1GiB] [--rounds 3] [--writers small bulk] [--backups thread command] [--dir DIR]
 
 The tablet has `--size` of flushed rows that do not compress, and its flushes and compactions run in the background. One
 writer upserts random rows among the last 100,000 without a pause: "small" one row at a time with a sync for each, and
@@ -116,7 +116,7 @@ def measure(tablet: Tablet, batches: list[Any], backup: str, out: Path, round_co
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--size", type=parse_bytes, default="1GiB")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--writers", nargs="+", choices=WRITERS, default=list(WRITERS))
     parser.add_argument("--backups", nargs="+", choices=BACKUPS, default=list(BACKUPS))
     parser.add_argument("--dir", type=Path)
