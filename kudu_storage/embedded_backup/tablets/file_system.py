@@ -48,7 +48,7 @@ from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.protos import pb
-from kudu_storage.replay.superblock_age import generation_file
+from kudu_storage.replay.log.generation import generation_file
 from kudu_storage.tablet_lifecycle import read_times
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 

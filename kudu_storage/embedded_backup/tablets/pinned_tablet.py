@@ -23,7 +23,7 @@ from kudu_storage.fs.files.encryption import read_content
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.protos import pb
-from kudu_storage.replay.superblock_age import generation_file
+from kudu_storage.replay.log.generation import generation_file
 from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.tablet_lifecycle import read_times
 from kudu_storage.tablet_lifecycle.open_checks import check_superblock
