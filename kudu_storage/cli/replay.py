@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -22,14 +21,11 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
-from kudu_storage.replay.read_replica import ReadReplica
 
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
     from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress
     from kudu_storage.wal.archive.continuation import Archive
-
-_Read = tuple[Replay, ReadReplica | None]
 
 
 @click.command(cls=FlagCommand)
@@ -91,7 +87,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
     tablet, which cannot join the old one's peers, and so does a replica that is rebuilt as of --at.
 
     With --archive, DIR is a backup, and its WAL is continued with the archived segments. A gap, or a segment of another
-    history, is refused by name. The backup of a log of plain entries is rebuilt as a log.
+    history, is refused by name, and then no tablet is kept. The backup of a log of plain entries is rebuilt as a log.
     """
     if log_only and fs_data_dirs:
         raise click.UsageError("specify either --log-only or --fs_data_dirs, not both")
@@ -148,7 +144,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
             open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
             run.archive = stack.enter_context(open_archive(archive))
         run.blocks = None if log_only else _blocks(fs_data_dirs, tablets)
-        results = [result for files in tablets if (result := run.one(files)) is not None]
+        results = run.all(tablets, are_all=tablet is None)
         if rows is not None:
             _write(results, rows)
     sys.exit(1 if run.has_refused or any(result.report.problems for result in results) else 0)
@@ -170,43 +166,65 @@ class _Run:
     has_refused: bool = False
     _line: ProgressLine | None = None
 
-    def one(self, files: TabletFiles) -> Replay | None:
+    def all(self, tablets: list[TabletFiles], *, are_all: bool) -> list[Replay]:
+        """Return the replays. A backup with an archive is rebuilt as a whole or not at all."""
+        if self.rebuilding is None or self.archive is None:
+            return [result for files in tablets if (result := self._one(files)) is not None]
+        from kudu_storage.replay.rebuilding import other_logs_note
+
+        try:
+            results = [result for files in tablets if (result := self._one(files)) is not None]
+        except BaseException:
+            self.rebuilding.undo()
+            raise
+        if self.has_refused:
+            self.rebuilding.undo()
+            if len(tablets) > 1:
+                click.echo(f"no tablet is kept in {self.rebuilding.out}, because not all could be rebuilt; name a "
+                           "TABLET to rebuild only that one", err=True)
+        elif are_all and (note := other_logs_note(self.archive, tablets)):
+            click.echo(f"warning: {note}", err=True)
+        return results
+
+    def _one(self, files: TabletFiles) -> Replay | None:
         """Deal with one replica or log, and return its replay if it had one."""
         self._line = ProgressLine(files.tablet_id, quiet=self.quiet)
         with closing(self._line):
             options = replace(self.options.continued(files, self.archive), progress=self._line)
             if self.rebuilding is not None:
                 return self._rebuild(self.rebuilding, files, options)
-            result, _ = self._replay(run_replay, files, options)
+            result = self._replay(files, options)
         self._print_report(result)
         if outside := result.report.time_note():
             click.echo(f"warning: tablet {files.tablet_id}: {outside}", err=True)
         return result if self.keeps_rows else Replay(None, result.report)     # Its memory goes before the next tablet.
 
-    def _replay(self, read: Callable[[TabletFiles, BlockManager | None, ReplayOptions], _Read], files: TabletFiles,
-                options: ReplayOptions) -> _Read:
-        whole = read(files, self.blocks, options)
-        if whole[0].tablet is not None or self.blocks is None or self.has_data_dirs:
+    def _replay(self, files: TabletFiles, options: ReplayOptions) -> Replay:
+        return self._or_log_alone(run_replay(files, self.blocks, options)[0], files, options)
+
+    def _or_log_alone(self, whole: Replay, files: TabletFiles, options: ReplayOptions) -> Replay:
+        """Fall back on the log alone if the data directories, which the user has not named, cannot be read."""
+        if whole.tablet is not None or self.blocks is None or self.has_data_dirs or not whole.report.problems:
             return whole
-        alone = read(files, None, options)
-        return whole if alone[0].tablet is None else (_with_problems_of(whole[0], alone[0]), alone[1])
+        alone = run_replay(files, None, options)[0]
+        return whole if alone.tablet is None else _with_problems_of(whole, alone)
 
     def _rebuild(self, rebuilding: Rebuilding, files: TabletFiles, options: ReplayOptions) -> Replay | None:
         result = None
+
+        def show(replayed: Replay) -> None:
+            nonlocal result
+            result = self._or_log_alone(replayed, files, options)
+            self._print_report(result)
+
         try:
-            done = rebuilding.as_log(files, options)
-            if done is None:
-                result, read = self._replay(rebuilding.replay, files, options)
-                self._print_report(result)
-                done = rebuilding.write(files, result, read, options)
-                del read
-            notes = done.notes
+            notes = rebuilding.one(files, self.blocks, options, show).notes
         except CorruptionError as error:
             self.has_refused, notes = True, (f"not rebuilt: {error}",)
         for note in notes:
             self._say(f"  {note}", err=self.err or self.report_form == "json")
         if result is not None and self.keeps_rows:      # with the latest columns, as without --rebuild
-            return Replay(self._replay(run_replay, files, options)[0].tablet, result.report)
+            return Replay(self._replay(files, options).tablet, result.report)
         return result and Replay(None, result.report)
 
     def show_step(self, progress: RebuildProgress) -> None:

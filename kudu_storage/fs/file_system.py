@@ -66,8 +66,10 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
     with _alone_below(roots.wal_root.parent):
         taken = [str(root) for root in all_roots(roots) if root.exists() and (not root.is_dir() or contents(root))]
         if taken:
+            is_new_disk = os.path.isdir(taken[0]) and contents(Path(taken[0])) == ["lost+found"]
             raise InvalidArgument(f"cannot format directories that are not empty: {', '.join(taken)}", path=taken[0],
-                                  advice="empty or new directories")
+                                  advice="a new directory beside lost+found" if is_new_disk else
+                                  "empty or new directories")
         made = _Made(disk)
         try:
             for root in all_roots(roots):

@@ -2,14 +2,16 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.uninterrupted import interruptible
 from kudu_storage.common.backoff import backoff_s
-from kudu_storage.errors import ViewOutdated
+from kudu_storage.errors import DiskError, NotFound, ViewOutdated
 from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.wal.reader import list_segments
 
 _TRIES: Final = 20
 _PAUSE_MAX_S: Final = 0.1
@@ -24,6 +26,13 @@ def file_identity(path: Path | None) -> FileIdentity | None:
     except OSError:
         return None
     return None if found is None else (found.st_ino, found.st_mtime_ns, found.st_size)
+
+
+def end_of_log(files: TabletFiles) -> list[FileIdentity | None]:
+    """Return a value that changes when the log is appended to."""
+    with suppress(NotFound, DiskError):
+        return [file_identity(Path(file.path)) for file in list_segments(files.log_dir or files.wal_dir)[-1:]]
+    return []
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +64,7 @@ class Attempts:
         self._count += 1
         if self._count == _TRIES:
             raise ViewOutdated(f"the tablet's files were rewritten {_TRIES} times while they were read",
-                               path=str(self._directory), advice="retry when the writer flushes less often")
+                               path=str(self._directory),
+                               advice="retry when the writer flushes less often, or read a backup of the tablet")
         with interruptible:
             time.sleep(backoff_s(0.001, self._count - 1, _PAUSE_MAX_S))

@@ -10,16 +10,15 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kudu_storage.errors import DiskError, InvalidArgument, NoSuchBlock, NotFound, ViewOutdated
+from kudu_storage.errors import InvalidArgument, NoSuchBlock, NotFound, ViewOutdated
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.layout import TabletFiles, find_tablets
 from kudu_storage.replay.completeness import check_completeness
-from kudu_storage.replay.files_version import Attempts, FileIdentity, FilesVersion, file_identity
+from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
 from kudu_storage.replay.log.found import FoundLog, find_log
 from kudu_storage.replay.log.log_reader import Progress
 from kudu_storage.replay.metadata import ReplicaMetadata, begin_report, load_metadata
@@ -28,7 +27,6 @@ from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
-from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
@@ -148,34 +146,25 @@ def run_replay(files: TabletFiles, blocks: BlockManager | None, options: ReplayO
     Another process may be writing the replica. Its superblock is then one that was current after the segments were
     opened, so they reach back far enough. A problem counts only if the files are unchanged, or it is found again.
     """
-    tries, earlier = Attempts(files.wal_dir), None
+    tries, earlier, is_retry = Attempts(files.wal_dir), None, False
     while True:
-        version, end = FilesVersion.of(files), _end_of_log(files)
+        version, end = FilesVersion.of(files), end_of_log(files)
         try:
-            result, read = _replay_once(version, blocks, options)
+            result, read = _replay_once(version, blocks, options, reopens_blocks=is_retry)
             problems = result.report.problems
-            # The block manager does not know the blocks that were written after it was opened.
-            lacks_block = earlier is None and any(problem.kind == NoSuchBlock.kind for problem in problems)
-            if not problems or problems == earlier or (
-                    not lacks_block and version.is_current and end == _end_of_log(files)):
-                return result, read
-            earlier = problems
+            # A block manager does not know the blocks that were written after it was opened.
+            if is_retry or all(problem.kind != NoSuchBlock.kind for problem in problems):
+                if not problems or problems == earlier or (version.is_current and end == end_of_log(files)):
+                    return result, read
+                earlier = problems
             del result, read
         except ViewOutdated:
             pass
         tries.pause()
-        if blocks is not None and blocks.read_only:
-            blocks = open_block_manager([directory.path.parent for directory in blocks.directories.all], read_only=True)
+        is_retry = True
 
 
-def _end_of_log(files: TabletFiles) -> list[FileIdentity | None]:
-    """Return a value that changes when the log is appended to."""
-    with suppress(NotFound, DiskError):
-        return [file_identity(Path(file.path)) for file in list_segments(files.log_dir or files.wal_dir)[-1:]]
-    return []
-
-
-def _replay_once(version: FilesVersion, blocks: BlockManager | None, options: ReplayOptions
+def _replay_once(version: FilesVersion, blocks: BlockManager | None, options: ReplayOptions, *, reopens_blocks: bool
                  ) -> tuple[Replay, ReadReplica | None]:
     started, files = time.perf_counter(), version.files
     metadata = load_metadata(files)
@@ -184,6 +173,8 @@ def _replay_once(version: FilesVersion, blocks: BlockManager | None, options: Re
     with find_log(files.log_dir, options.continuation) as log:
         if not version.is_current:
             raise ViewOutdated("the tablet's files were rewritten while they were opened")
+        if reopens_blocks and blocks is not None and blocks.read_only:
+            blocks = open_block_manager([directory.path.parent for directory in blocks.directories.all], read_only=True)
         read = _read(log, metadata, report, blocks, options)
     tablet = None if read is None else shown_rows(read, files, blocks, at=options.at,
                                                   history_seconds=options.history_seconds, version=version)

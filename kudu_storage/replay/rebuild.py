@@ -40,6 +40,7 @@ from kudu_storage.errors import (
     OutdatedSuperblock,
     Unsupported,
 )
+from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
@@ -47,7 +48,7 @@ from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablet
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.fs.superblock import READY, Superblock, set_schema, write_superblock
+from kudu_storage.fs.superblock import READY, Superblock, read_superblock, set_schema, write_superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.log_replay import ReplayOptions, replay_files, run_replay
 from kudu_storage.replay.metadata import load_metadata
@@ -188,9 +189,22 @@ def verify_rebuilt(done: Rebuilt, expected: tuple[int, int]) -> None:
         there = find_tablet(Path(done.path), done.tablet_id)
         found = replay_files(there, blocks=new_blocks).report
     if found.problems or (found.rows, found.checksum) != expected:
-        _remove_superblock(server_roots(done.path), done.tablet_id)
+        remove_rebuilt(done.path, done.tablet_id)
         raise InternalError(f"the rebuilt replica has {found.rows} rows with checksum {found.checksum}, but the "
                             f"original has {expected[0]} with {expected[1]}", path=done.path)
+
+
+def remove_rebuilt(out: str | os.PathLike[str], tablet_id: str) -> None:
+    """Remove a replica that was just written, as far as the disk allows. Its superblock goes first (B5)."""
+    roots = server_roots(out)
+    block_ids = []
+    with contextlib.suppress(KuduStorageError):
+        superblock = read_superblock(roots.metadata_root / TABLET_META / tablet_id)
+        block_ids = [reference.block_id for reference in live_references(superblock.message)]
+    _remove_superblock(roots, tablet_id)
+    _remove_log_and_vote(roots, tablet_id)
+    with contextlib.suppress(KuduStorageError), open_block_manager(roots.data_roots, read_only=False) as blocks:
+        blocks.delete_blocks(block_ids)
 
 
 # -- what there is -----------------------------------------------------------------------------------------------------
@@ -297,10 +311,14 @@ def _undone_on_failure(roots: ServerRoots, tablet_id: str) -> Iterator[None]:
     try:
         yield
     except BaseException:
-        shutil.rmtree(roots.wal_root / WALS / tablet_id, ignore_errors=True)
-        with contextlib.suppress(OSError):
-            os.unlink(roots.metadata_root / CONSENSUS_META / tablet_id)
+        _remove_log_and_vote(roots, tablet_id)
         raise
+
+
+def _remove_log_and_vote(roots: ServerRoots, tablet_id: str) -> None:
+    shutil.rmtree(roots.wal_root / WALS / tablet_id, ignore_errors=True)
+    with contextlib.suppress(OSError):
+        os.unlink(roots.metadata_root / CONSENSUS_META / tablet_id)
 
 
 def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from kudu_storage.fs.files.server_keys import offered
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
-from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult, require_keys
+from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult, other_logs_note, require_keys
 
 _Path = str | os.PathLike[str]
 
@@ -46,12 +47,13 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         fs_data_dirs, fs_metadata_dir: The source's other directories, as for `Tablet.open()`.
         progress: Called often with the current step and how far it is.
 
-    Returns one result for each tablet, or one for a log.
+    Returns one result for each tablet, or one for a log. After an error, `out` has none of them.
 
     Raises:
         CorruptionError: The rows or entries of that time cannot be determined. The error names what is missing,
-            corrupt or of another history. That tablet or log is not in `out`, but tablets before it are.
+            corrupt or of another history.
         InvalidArgument, NotFound: An argument is invalid, or `out` holds other files.
+        ViewOutdated: A writer keeps changing the source. A backup of it can be rebuilt.
         MissingKey, WrongKey: A file needs a key that was not given.
         NoSpace, DiskError: A file cannot be read or written.
     """
@@ -80,9 +82,11 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         roots = server_roots(source, fs_data_dirs).data_roots if fs_data_dirs else data_roots_in(tablets)
         blocks = stack.enter_context(closing(open_block_manager(roots, read_only=True))) if roots else None
         archived = None if archive is None else stack.enter_context(rebuilding.open_archive(archive))
-        results = []
-        for files in tablets:
-            continued = options.continued(files, archived)
-            results.append(rebuilding.as_log(files, continued)
-                           or rebuilding.write(files, *rebuilding.replay(files, blocks, continued), continued))
+        try:
+            results = [rebuilding.one(files, blocks, options.continued(files, archived)) for files in tablets]
+        except BaseException:
+            rebuilding.undo()
+            raise
+        if archived is not None and tablet_id is None and (note := other_logs_note(archived, tablets)):
+            results[-1] = replace(results[-1], notes=(*results[-1].notes, note))
         return results

@@ -8,13 +8,15 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from kudu_storage.common.hybrid_time import time_text, to_datetime
 from kudu_storage.errors import (
+    InternalError,
     InvalidArgument,
     KuduStorageError,
     MissingOperations,
+    ViewOutdated,
     WrongKey,
 )
 from kudu_storage.fs.blocks import BlockManager
@@ -22,15 +24,21 @@ from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.server_keys import instance_file_of, key_for_reading, not_encrypted, unlock
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.new_log import is_plain_log, rebuild_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
 from kudu_storage.replay.read_replica import ReadReplica
-from kudu_storage.replay.rebuild import Writing, rebuild_checked
+from kudu_storage.replay.rebuild import Writing, rebuild_checked, remove_rebuilt
 from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
+from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.wal.archive.continuation import Archive
 from kudu_storage.wal.reader import list_segments
+
+_IDS_SHOWN: Final = 10
+_BACK_UP_AGAIN: Final = "back it up to a new path now: the old backup and its archive will not have its later writes"
 
 
 class RebuildProgress(NamedTuple):
@@ -78,6 +86,7 @@ class Rebuilding:
     new_keys: KeyProvider | None = None
     progress: Callable[[RebuildProgress], None] = lambda _: None
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
+    _tablet_ids: list[str] = field(default_factory=list)            # of the tablets that were written
 
     def check(self, tablets: Sequence[TabletFiles]) -> None:
         """Raise InvalidArgument if the options do not fit these replicas."""
@@ -100,8 +109,40 @@ class Rebuilding:
         return Archive(location, scratch_parent=parent if os.access(parent, os.W_OK) else None,
                        on_download=lambda done, total: self.progress(RebuildProgress("fetching", done, total)))
 
-    def as_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult | None:
-        """Rebuild a log of plain entries, or return None for the log of a tablet. Raises as write()."""
+    def one(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions,
+            on_replay: Callable[[Replay], None] = lambda _: None) -> RebuildResult:
+        """Rebuild a replica or a log. `on_replay` gets a replica's replay, whether or not that could be written.
+
+        Raises CorruptionError if its history is incomplete or does not reach the requested time, ViewOutdated if a
+        writer keeps changing it, and the errors of writing.
+        """
+        if (log := self._as_log(files, options)) is not None:
+            return log
+        tries = Attempts(files.wal_dir)
+        while True:
+            before = FilesVersion.of(files), end_of_log(files)
+            result, read = self._replay(files, blocks, options)
+            try:
+                done = self._write(files, result, read, options)
+            except (*UNREADABLE, InternalError, ViewOutdated):
+                if result.report.problems or before == (FilesVersion.of(files), end_of_log(files)):
+                    on_replay(result)
+                    raise
+                del result, read        # A compaction has deleted blocks, or the second reading has found more writes.
+                tries.pause()
+            else:
+                self._tablet_ids.append(done.tablet_id or "")
+                on_replay(result)
+                return done
+
+    def undo(self) -> None:
+        """Remove the tablets that one() has written, so that no program starts with only some of its tables."""
+        for tablet_id in self._tablet_ids:
+            remove_rebuilt(self.out, tablet_id)
+        self._tablet_ids.clear()
+
+    def _as_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult | None:
+        """Rebuild a log of plain entries, or return None for the log of a tablet. Raises as one()."""
         archived = options.continuation
         segments = archived.files if archived else [] if files.log_dir is None else list_segments(files.log_dir)
         if not is_plain_log(files, segments):
@@ -124,9 +165,8 @@ class Rebuilding:
             *_end_notes(report, options),
             *(f"the consumer {name} continues at entry {position}" for name, position in new.consumers.items())])
 
-    def replay(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
-               ) -> tuple[Replay, ReadReplica | None]:
-        """Replay a replica for write(). Raises MissingOperations if its history does not reach the requested time."""
+    def _replay(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
+                ) -> tuple[Replay, ReadReplica | None]:
         if not self._is_new(files):
             return run_replay(files, blocks, options)[0], None
         try:
@@ -135,9 +175,8 @@ class Rebuilding:
             raise MissingOperations(error.detail, path=str(files.wal_dir),
                                     advice="a later time, or an earlier backup with its archive") from error
 
-    def write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions
-              ) -> RebuildResult:
-        """Write what replay() has returned. Raises CorruptionError if that is incomplete, and the errors of writing."""
+    def _write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions
+               ) -> RebuildResult:
         report, writing = result.report, self._writing(files, options)
         if not self._is_new(files):
             return self._as_itself(files, result, writing)
@@ -150,7 +189,7 @@ class Rebuilding:
             f"rebuilt in {done.path} (server {done.server_uuid}) as the new tablet {done.tablet_id} of table "
             f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes",
             *_end_notes(report, options), "it is its own only voter, and cannot join the old tablet's peers",
-            *new.unknown])
+            *new.unknown, *([_BACK_UP_AGAIN] if self.has_archive else [])])
 
     def _writing(self, files: TabletFiles, options: ReplayOptions) -> Writing:
         key = Writing.like(files).key
@@ -177,6 +216,18 @@ class Rebuilding:
         return _result(report, done.path, done.tablet_id, report.table, report.rows, [
             f"rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; "
             f"its log begins with operation {done.first}{after}; rows and checksum are the same"])
+
+
+def other_logs_note(archive: Archive, tablets: Sequence[TabletFiles]) -> str | None:
+    """Say which logs the archive has besides those of a backup's tablets. Nothing records whose they are."""
+    if tablets[0].superblock_path is None:
+        return None
+    others = archive.other_logs({files.tablet_id for files in tablets}, load_metadata(tablets[0]).uuid)
+    if not others:
+        return None
+    return (f"the archive also has logs that were not rebuilt, because the backup lacks them: "
+            f"{', '.join(others[:_IDS_SHOWN])}{', ...' if len(others) > _IDS_SHOWN else ''}; if one is that of a table "
+            "which was created after the backup, rebuild that directory into the same output, with --table-name")
 
 
 def require_keys(files: TabletFiles, provider: KeyProvider | None) -> None:

@@ -8,10 +8,12 @@ import sys
 
 import pytest
 from pyarrow.fs import FileSystem
+from support.files.encryption import forget_keys
+from support.models.recovery_model import Life, rows_in
 from support.servers.s3 import minio, relay_to, s3_address
 
-from kudu_storage import Log
-from kudu_storage.errors import DiskError
+from kudu_storage import Log, rebuild
+from kudu_storage.errors import DiskError, MissingSegment
 from kudu_storage.object_stores.paths import root_of
 
 pytestmark = pytest.mark.real_time
@@ -52,6 +54,23 @@ def test_reopening_continues_the_timeline_and_a_truncation_begins_another(tmp_pa
         log.truncate_after(1)
         log.append(b"another history")
     assert segments_in(root / ID) == before and segments_in(root / f"{ID}.2") == segments_in(tmp_path)
+
+
+@pytest.mark.parametrize("seed", [0, 1], ids=["plain", "encrypted"])
+def test_a_backup_is_rebuilt_with_segments_that_are_downloaded(tmp_path, address, seed):
+    life = Life.begin(tmp_path, seed)
+    with life.open(archive=address) as tablet:
+        life.back_up(tablet)
+        life.run(tablet, 20)
+    forget_keys()
+    steps, restored = set(), tmp_path / "restored"
+    restored.mkdir()
+    rebuild(life.backups[0], restored / "new", archive=address, key=life.key, progress=lambda at: steps.add(at.step))
+    assert rows_in(restored / "new", life.key) == life.rows and "fetching" in steps
+    (root_of(address).iterdir()[0] / "wal-000000002").unlink()
+    with pytest.raises(MissingSegment, match=r"s3://bucket/wal/.*wal-000000002") as raised:
+        rebuild(life.backups[0], restored / "other", archive=address, key=life.key)
+    assert "hidden" not in str(raised.value) and os.listdir(restored) == ["new"]
 
 
 def test_an_outage_at_any_request_holds_the_log_and_shows_no_secret(tmp_path, relay, address, caplog):

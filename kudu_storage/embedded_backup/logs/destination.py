@@ -26,7 +26,7 @@ from kudu_storage.object_stores.paths import address_prefix
 from kudu_storage.wal.log_directory import ensure_directory
 from kudu_storage.wal.missing_log import LOCK_NAME
 
-_ELSEWHERE = "another path; or remove that directory, if nothing in it is needed"
+ELSEWHERE = "another path; or remove that directory, if nothing in it is needed"
 
 
 class Destination:
@@ -45,7 +45,7 @@ class Destination:
             return
         if self.previous.kind != kind or self.previous.source_id not in (source_id, ""):
             what = "another log" if self.previous.kind == "log" else "the tablets of another directory"
-            raise InvalidArgument(f"the path holds a backup of {what}", path=self.path, advice=_ELSEWHERE)
+            raise InvalidArgument(f"the path holds a backup of {what}", path=self.path, advice=ELSEWHERE)
         self._require_unused(self.previous)
 
     def _require_unused(self, previous: Manifest) -> None:
@@ -60,10 +60,10 @@ class Destination:
             except MissingKey:
                 raise InvalidArgument("the previous backup was opened for writing, and has another key than the "
                                       "source, so it may hold writes of its own", path=self.path,
-                                      advice=_ELSEWHERE) from None
+                                      advice=ELSEWHERE) from None
             if is_written:
                 raise InvalidArgument("the previous backup has been written to since it was made, and those writes "
-                                      "would be lost", path=self.path, advice=_ELSEWHERE)
+                                      "would be lost", path=self.path, advice=ELSEWHERE)
 
     def lock_log(self, directory: str) -> None:
         """Keep writers out of a log directory until the backup has ended (B2). Raises LogLocked."""
@@ -166,6 +166,6 @@ def _previous_backup(path: str) -> Manifest | None:
         raise InvalidArgument("the path is a file, but a backup is a directory", path=path)
     manifest = read_manifest(path)
     if manifest is None:
-        raise InvalidArgument("the directory is neither empty nor a backup", path=path,
-                              advice="a new or empty directory, or an earlier backup of the same source")
+        raise InvalidArgument(f"the directory is neither empty nor a backup: it holds {min(os.listdir(path))!r}",
+                              path=path, advice="a new or empty directory, or an earlier backup of the same source")
     return manifest

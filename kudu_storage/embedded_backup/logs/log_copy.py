@@ -8,17 +8,18 @@ import contextlib
 import os
 from typing import NamedTuple
 
-from kudu_storage.embedded_backup.logs.destination import Destination
+from kudu_storage.embedded_backup.logs.destination import ELSEWHERE, Destination
 from kudu_storage.embedded_backup.logs.manifest import LogEnd, fingerprint
 from kudu_storage.embedded_backup.logs.pinned_log import PinnedLog, PinnedSegment, SourceChanged
 from kudu_storage.embedded_backup.logs.transfer import Reader, Transfer
-from kudu_storage.errors import Contradiction, KuduStorageError, MissingKey, NotFound, Truncated
+from kudu_storage.errors import Contradiction, InvalidArgument, KuduStorageError, MissingKey, NotFound, Truncated
 from kudu_storage.fs.files.encryption import content_offset, new_file, read_cipher
 from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.wal.consumer_positions import consumer_path
+from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.log_recovery import surveyed
 from kudu_storage.wal.number_file import NumberFile
-from kudu_storage.wal.reader import Segment, SegmentFile, open_segment
+from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.report import error_class
 from kudu_storage.wal.short_runs import ANCHORED_NAME
 from kudu_storage.wal.tools.segment_check import SegmentCheck
@@ -35,7 +36,7 @@ class LogCopy:
     """One log of a backup. `name` is its directory there, which exists. `can_reuse` refers to the previous backup."""
 
     def __init__(self, destination: Destination, name: str, transfer: Transfer, *, can_reuse: bool) -> None:
-        self._destination, self._transfer = destination, transfer
+        self._destination, self._name, self._transfer = destination, name, transfer
         self.directory = os.path.normpath(os.path.join(destination.staged.new, name))
         self._previous = os.path.join(destination.path, name) if can_reuse else None
         self._staged: dict[str, _Staged] = {}       # by file name
@@ -126,6 +127,17 @@ class LogCopy:
                                     f"{log.last}", path=log.directory, advice="back up again")
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,
                       fingerprint(self.directory))
+
+    def require_previous_end(self, log: PinnedLog) -> None:
+        """Raise InvalidArgument if the copy shows that the source lacks the previous backup's last operation."""
+        previous = self._destination.previous
+        if previous is None or (end := previous.logs.get(self._name)) is None:
+            return
+        found = find_operation((file.path for file in reversed(list_segments(self.directory))), end.last.index)
+        if log.last.index < end.last.index or (found and (found[0] != end.last.term or found[1] > end.timestamp)):
+            raise InvalidArgument(f"the source lacks operation {end.last} of the previous backup, as an older copy "
+                                  "does, so the backup's last writes would be lost", path=self._destination.path,
+                                  advice=ELSEWHERE)
 
     def _verify_segment(self, pinned: PinnedSegment) -> None:
         with open_segment(os.path.join(self.directory, os.path.basename(pinned.segment.path))) as segment:

@@ -244,6 +244,9 @@ class _TabletsBackup:
         roots = server_roots(self._root)
         ends = {f"{WALS}/{tablet.superblock.tablet_id}": self.logs[tablet.superblock.tablet_id].verify(tablet.log)
                 for tablet in tablets}
+        for tablet in tablets:
+            if len(tablet.consensus.committed_config.peers) == 1:       # A leader may replace a follower's operations.
+                self.logs[tablet.superblock.tablet_id].require_previous_end(tablet.log)
         verify_blocks(roots, tablets, self._transfer)
         verify_replay(roots, {tablet_id: copy.entry_bytes for tablet_id, copy in self.logs.items()}, self._transfer)
         return Manifest("tablets", uuid, ends)

@@ -8,33 +8,35 @@ V3  A starting Kudu server rewrites its log under new numbers. Such segments rep
     far, and hold its last operation with the same term and timestamp.
 V4  If several timelines continue the backup, only the user knows which one is meant.
 V5  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
+V6  A newer timeline that begins beyond the end may be the same history after a gap, so the end counts as missing.
 """
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
-from kudu_storage._native.wal.entry import EntryTally
-from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
     Contradiction,
     CorruptionError,
     InvalidArgument,
+    KuduStorageError,
     MissingSegment,
     NotFound,
     Truncated,
 )
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_name, segment_sequence
 from kudu_storage.object_stores.paths import Location, root_of
-from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.log_recovery import ENTRY_HEADER_BYTES, Found, first_entries, surveyed
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import Problem
@@ -75,6 +77,7 @@ class _Timeline:
 
     def __init__(self, location: Location, scratch: Callable[[], Path], on_download: _OnDownload) -> None:
         self.location = location
+        self.number = (parse_timeline(location.name) or ("", 1))[1]
         # It is read before the listing, which then has that segment although the log goes on.
         self.latest = parse_latest((location / LATEST).read_bytes()) if (location / LATEST).is_file() else None
         self.segments = {sequence: file for file in location.iterdir()
@@ -137,25 +140,42 @@ class Archive:
         with surveyed(str(log_directory), None) as backup:
             known = [*backup.segments, *backup.empty]
             tablet_id = known[0].header.tablet_id.decode("ascii", "replace") if known else None
-            found = {str(timeline.location): _continue(backup, timeline, until)
+            found = {timeline: _continue(backup, timeline, until)
                      for timeline in self._timelines(tablet_id, server_uuid)}
             own = [segment.path for segment in backup.segments]
-        longer = [name for name, one in found.items() if [file.path for file in one.files] != own]
+        longer = [timeline for timeline, one in found.items() if [file.path for file in one.files] != own]
         if len(longer) > 1:
             raise InvalidArgument(f"{len(longer)} histories in the archive continue this backup", path=str(self._root),
-                                  advice="one of them as the archive: " + ", ".join(longer))
-        chosen = longer[0] if longer else min(found, key=lambda name: found[name].problem is None)
-        found[chosen].other_timelines = [name for name in found if name != chosen]
-        return found[chosen]
+                                  advice="one of them as the archive: " + ", ".join(map(_described, longer)))
+        chosen = longer[0] if longer else min(found, key=lambda timeline: found[timeline].problem is None)
+        result = found.pop(chosen)
+        result.other_timelines = [str(timeline.location) for timeline in found]
+        end = max(chosen.segments)
+        for later in found:
+            if result.problem is None and result.files and result.files[-1].sequence >= end \
+                    and later.number > chosen.number and min(later.segments) > end + 1:     # V6
+                result.is_cut, result.problem = True, Problem(
+                    MissingSegment.kind, None, None, f"the log cannot be continued with {chosen.name_of(end + 1)}: "
+                    f"it was not archived, and {later.location} goes on only with {segment_name(min(later.segments))}",
+                    f"use a backup from after the gap{_OR_SHORT_LOG}")
+        return result
+
+    def other_logs(self, tablet_ids: Container[str], server_uuid: str | None) -> list[str]:
+        """Return the directories of the archive's logs that have none of these ids."""
+        return [str(place) for tablet_id, place in self._places(server_uuid) if tablet_id not in tablet_ids]
+
+    def _places(self, server_uuid: str | None) -> list[tuple[str, Location]]:
+        """List the directories of timelines with their tablet ids. A server's are in a directory named by its uuid."""
+        parents = [self._root, self._root / WALS, *([self._root / server_uuid] if server_uuid else [])]
+        return sorted(((name[0], child) for parent in parents if parent.is_dir() for child in parent.iterdir()
+                       if (name := parse_timeline(child.name)) and child.name not in (WALS, ARCHIVED_KEYS, server_uuid)
+                       and child.is_dir()), key=lambda found: str(found[1]))
 
     def _timelines(self, tablet_id: str | None, server_uuid: str | None) -> list[_Timeline]:
-        """The archive may be one timeline, hold timelines, or hold a directory of them for each server."""
-        parents = [self._root, self._root / WALS, *([self._root / server_uuid] if server_uuid else [])]
+        """The archive may be one timeline, or hold timelines."""
         places: list[Location] = [self._root]
         if all(segment_sequence(file.name) is None for file in self._root.iterdir()):
-            places = [child for parent in parents if parent.is_dir() for child in parent.iterdir()
-                      if (name := parse_timeline(child.name)) and tablet_id in (None, name[0]) and child.is_dir()]
-            places.sort(key=str)
+            places = [place for found_id, place in self._places(server_uuid) if tablet_id in (None, found_id)]
         timelines = [one for place in places if (one := _Timeline(place, self._scratch, self._on_download)).segments]
         if not timelines:
             raise NotFound(f"the archive has no segments of {f'tablet {tablet_id}' if tablet_id else 'any log'}",
@@ -165,6 +185,14 @@ class Archive:
     def _scratch(self) -> Path:
         self._downloads.append(tempfile.mkdtemp(prefix=".kudutmp.archive.", dir=self._scratch_parent))
         return Path(self._downloads[-1])
+
+
+def _described(timeline: _Timeline) -> str:
+    """Name a timeline with what helps to choose it."""
+    with contextlib.suppress(KuduStorageError), open_segment(timeline.path_of(max(timeline.segments))) as last:
+        if last.footer is not None and last.footer.close_timestamp_micros:
+            return f"{timeline.location} (written until {time_text(from_micros(last.footer.close_timestamp_micros))})"
+    return str(timeline.location)
 
 
 def _continue(backup: Found, timeline: _Timeline, until: int | None) -> Continuation:
@@ -278,23 +306,7 @@ def _nearest(backup: Found, timeline: _Timeline) -> int:
 def _require_last_operation(backup: Found, timeline: _Timeline) -> None:
     """Raise Contradiction unless a rewritten log has the backup's last operation (V3)."""
     index = backup.last_operation()[0].index
-    own = _operation_in((segment.path for segment in reversed(backup.segments)), index)
-    if _operation_in(map(timeline.path_of, sorted(timeline.segments)), index) != own:
+    own = find_operation((segment.path for segment in reversed(backup.segments)), index)
+    if find_operation(map(timeline.path_of, sorted(timeline.segments)), index) != own:
         raise Contradiction(f"the archive lacks the backup's last operation, {backup.last_operation()[0]}, so it is "
                             "incomplete or from another history of the log", advice=_OTHER_HISTORY)
-
-
-def _operation_in(paths: Iterable[str], index: int) -> tuple[int, int] | None:
-    """Return the term and timestamp of an index in the first of these segments that has it, or None."""
-    for path in paths:
-        found = None
-        with open_segment(path) as segment:
-            for chunk in segment.scan():
-                (tally := EntryTally()).add(chunk)
-                if (tally.min_replicate_index or 0) <= index <= (tally.max_replicate_index or 0):
-                    batches = map(pb.LogEntryBatchPB.FromString, chunk)
-                    operations = (entry.replicate for batch in batches for entry in batch.entry)
-                    found = [found, *((op.id.term, op.timestamp) for op in operations if op.id.index == index)][-1]
-        if found is not None:
-            return found
-    return None

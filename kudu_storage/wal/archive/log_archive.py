@@ -4,6 +4,8 @@ A1  `archived` rises only past segments that are durable in the archive, and log
 A2  A segment is durable in the log before it is archived, so a power loss does not leave the archive ahead.
 A3  Nothing that was read from the log's files before or during a truncation counts after it.
 A4  The segment in which a write failed is not archived. Recovery decides where it ends.
+A5  A segment follows its predecessor in its timeline, or else begins a new one with a warning. A timeline that has gone
+    with its file system is waited for, because the directory is then an empty mount point.
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
@@ -111,6 +113,7 @@ class LogArchive(Archive):
         self._timeline: Timeline | None = None
         self._timeline_generation = -1
         self._shared: set[int] = set()      # the segments that the timeline had when it was chosen
+        self._device = 0                    # of the timeline's file system
         self._attempt_count = 0
         self._failure: tuple[int, KuduStorageError] | None = None       # of the last attempt, with its number
         self._failure_count = 0             # in a row
@@ -303,6 +306,9 @@ class LogArchive(Archive):
             return
         if self.place.is_shut_down:
             raise DiskError("the store cannot be used, because the program is exiting", path=self.options.name)
+        if self._timeline is not None and self._timeline_generation == generation \
+                and not self._timeline.has(self.archived):
+            self._timeline_generation = -1      # A5
         if self._timeline_generation != generation:
             self._choose_timeline(generation, closed)
         assert self._timeline is not None
@@ -326,14 +332,20 @@ class LogArchive(Archive):
                     sizes[file.sequence] = os.stat(file.path).st_size
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
-        store = self._open_store()
+        store, previous = self._open_store(), self._timeline
+        device = store.device()
+        if previous is not None and device != self._device and not store.is_dir(previous.name):      # A5
+            raise DiskError("the archive's file system is not mounted, or was replaced", path=self.options.name,
+                            advice=f"mount it; if it is a new one, create the directory {previous.name} in the archive")
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
             functools.partial(self._local_segment, generation))
         store.prepare(timeline.name)
-        if shared is None and timeline.number > 1:
-            _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d",
+        if shared is None and (timeline.number > 1 or self._last_success is not None):
+            _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
+                         "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))
+        self._device = device
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
         self._set_archived(generation, min(sizes) - 1)
 

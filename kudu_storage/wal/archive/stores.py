@@ -9,6 +9,7 @@ import fcntl
 import os
 import posixpath
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final, Protocol
 
 from kudu_storage._native.base.disk import Disk
@@ -28,6 +29,9 @@ class Store(Protocol):
         """List a directory. One that does not exist is empty."""
 
     def is_dir(self, path: str) -> bool: ...
+
+    def device(self) -> int:
+        """Return the number of the file system in which the archive is or would be created, or 0 for a URL."""
 
     def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
         """Return the sizes of those files that exist."""
@@ -58,6 +62,10 @@ class DirectoryStore:
 
     def is_dir(self, path: str) -> bool:
         return bool(self.sizes("", [path]))
+
+    def device(self) -> int:
+        root = Path(self._root)
+        return next(place for place in (root, *root.parents) if place.exists()).stat().st_dev
 
     def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
         found = {}
@@ -151,6 +159,9 @@ class ObjectStore:
 
     def is_dir(self, path: str) -> bool:
         return (self._root / path).is_dir()
+
+    def device(self) -> int:
+        return 0
 
     def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
         place, wanted = self._root / directory, set(names)

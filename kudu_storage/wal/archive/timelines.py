@@ -46,6 +46,9 @@ class Timeline:
     def exists(self) -> bool:
         return self._store.is_dir(self.name)
 
+    def has(self, sequence: int) -> bool:
+        return bool(self._store.sizes(self.name, [segment_name(sequence)]))
+
     def is_empty(self) -> bool:
         return not any(map(is_segment_name, self._store.names(self.name)))
 

@@ -12,11 +12,13 @@ from click.testing import CliRunner, Result
 from support.files.encryption import KEY, MARKER, OTHER_KEY, files_with_marker, forget_keys, key_file
 from support.models.recovery_model import Life, rows_in
 
-from kudu_storage import Log, rebuild
+import kudu_storage.client as kudu
+from kudu_storage import Log, Tablet, backup_directory, rebuild
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.errors import (
     BadChecksum,
     Contradiction,
+    DiskError,
     InvalidArgument,
     MissingKey,
     MissingOperations,
@@ -27,7 +29,9 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.wal.archive.stores import DirectoryStore
 
 
 @pytest.fixture(autouse=True)
@@ -221,3 +225,88 @@ def test_arguments_that_cannot_take_effect_are_refused(arguments: dict) -> None:
     with pytest.raises(InvalidArgument):
         rebuild(**{"source": "backup", "out": "new", **arguments})
     assert not Path("new").exists()
+
+
+def test_segments_that_were_never_archived_are_a_gap_and_not_another_history(caplog) -> None:
+    append(b"a", backup="backup")
+    for payload in b"b", b"c":
+        with Log.open("log") as log:
+            log.append(payload).wait()
+    for sequence in 1, 2:
+        os.unlink(f"log/wal-{sequence:09d}")
+    append(b"d")
+    assert "take a new backup" in caplog.text
+    with pytest.raises(MissingSegment, match="wal-000000002: it was not archived"):
+        rebuild("backup", "new", archive="archive")
+    assert rebuild("backup", "new", archive="archive", allow_short_log=True)[0].count == 1
+
+
+def table(name: str, *keys: int, directory: str = "shop") -> list[int]:
+    """Add rows to an archived table, and return all of its keys."""
+    builder = kudu.schema_builder()
+    builder.add_column("id").type(kudu.int64).nullable(False).primary_key()
+    with Tablet.open(directory, create=builder.build(), table_name=name, archive="archive") as tablet:
+        for key in keys:
+            tablet.new_session("sync").apply(tablet.new_insert({"id": key}))
+            tablet.flush()
+        return [key for key, in tablet.scanner().ordered().read_all_tuples()]
+
+
+@pytest.mark.parametrize("quiet", [0, 1])
+def test_the_tables_of_a_backup_are_rebuilt_together_or_not_at_all(quiet: int) -> None:
+    table("a", 1), table("b", 1)
+    backup_directory("shop", "backup")
+    by_id = [read_superblock(path).table_name for path in sorted(Path("shop/tablet-meta").iterdir())]
+    table(by_id[1 - quiet], 2)
+    with Tablet.open("shop", table_name=by_id[1 - quiet], archive="archive") as busy:
+        at = busy.log.get(busy.log.last.index).timestamp + 1
+    with pytest.raises(MissingOperations):
+        rebuild("backup", "new", archive="archive", at=at)
+    done = run("backup", "--archive", "archive", "--rebuild", "new", "--at", at)
+    assert done.exit_code == 1 and "no tablet is kept" in done.stderr
+    assert not [*Path("new").glob("tablet-meta/*"), *Path("new").glob("wals/*")]
+    assert run("backup", "--archive", "archive", "--rebuild", "new", "--at", at, "--allow-short-log").exit_code == 0
+    assert (table(by_id[quiet], directory="new"), table(by_id[1 - quiet], directory="new")) == ([1], [1, 2])
+
+
+def test_a_table_that_was_created_after_the_backup_is_named_and_can_be_added() -> None:
+    table("orders", 1)
+    backup_directory("shop", "backup")
+    [before] = Path("archive").iterdir()
+    assert "backup lacks" not in run("backup", "--archive", "archive", "--rebuild", "first").output
+    table("refunds", 2)
+    [later] = set(Path("archive").iterdir()) - {before}
+    assert later.name in rebuild("backup", "other", archive="archive")[0].notes[-1]
+    assert later.name in run("backup", "--archive", "archive", "--rebuild", "new").stderr
+    assert run(later, "--rebuild", "new", "--table-name", "refunds").exit_code == 0
+    assert (table("orders", directory="new"), table("refunds", directory="new")) == ([1], [2])
+
+
+@pytest.mark.parametrize("later_keys", [(), (7, 8, 9)])
+def test_an_older_copy_does_not_replace_a_backup_with_writes_that_it_lacks(later_keys: tuple[int, ...]) -> None:
+    table("orders", 1)
+    backup_directory("shop", "monday")
+    table("orders", 2)
+    backup_directory("shop", "tuesday")
+    table("orders", *later_keys, directory="monday")
+    with pytest.raises(InvalidArgument, match="the source lacks operation"):
+        backup_directory("monday", "tuesday")
+    assert table("orders", directory="tuesday") == [1, 2]
+
+
+def test_an_archive_that_is_unmounted_holds_the_log_until_it_is_back(monkeypatch) -> None:
+    with Log.open("log", create=True, archive="archive") as log:
+        log.append(b"a").wait()
+        log.flush_archive()
+        os.rename("archive", "disk")
+        os.mkdir("archive")
+        with monkeypatch.context() as unmounted:
+            unmounted.setattr(DirectoryStore, "device", lambda _: -1)
+            log.append(b"b").wait()
+            with pytest.raises(DiskError, match="not mounted"):
+                log.flush_archive()
+            assert os.listdir("archive") == [] and log.stats()["archive"]["pending_bytes"]
+            os.rename("disk", "archive")
+        log.append(b"c").wait()
+        log.flush_archive()
+    assert [archived(sequence).parent for sequence in (1, 2, 3)] == [*Path("archive").iterdir()] * 3

@@ -14,7 +14,7 @@ from kudu_storage.cli.replay import replay as command
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
-from kudu_storage.replay import replay, replay_files
+from kudu_storage.replay import log_replay, replay, replay_files
 from kudu_storage.replay.rebuild import rebuild_checked
 from kudu_storage.wal.retention import RetentionPolicy
 
@@ -180,6 +180,35 @@ def test_a_replay_beside_a_writer_reads_again_what_was_replaced(tmp_path: Path) 
         result = replay_files(find_tablets(life.live)[0], blocks=blocks, progress=step)
         assert result.report.problems == []
         assert [key for key, _ in result.tablet.rows()] in ([0, 100], [1, 99, 100], [2, 98, 99, 100])
+
+
+def test_a_flush_after_each_opening_of_the_block_manager_is_not_called_corruption(tmp_path: Path, monkeypatch) -> None:
+    life, keys = Life.begin(tmp_path, 0), []
+    with life.open(archive=None) as tablet:
+        def open_and_flush(*arguments, **options):
+            blocks = open_block_manager(*arguments, **options)
+            keys.append(len(keys))
+            write(tablet, "insert", keys[-1])
+            tablet.flush()
+            return blocks
+
+        monkeypatch.setattr(log_replay, "open_block_manager", open_and_flush)
+        result = replay(life.live, data_dirs=[life.live])
+        assert result.report.problems == [] and [key for key, _ in result.tablet.rows()] in (keys, keys[:-1])
+
+
+@pytest.mark.parametrize("new_identity", [False, True])
+def test_a_rebuild_begins_again_if_a_compaction_deletes_its_blocks(tmp_path: Path, new_identity: bool) -> None:
+    life = Life.begin(tmp_path, 0)
+    with life.open(archive=None) as tablet:
+        for keys in (1, 3), (2, 4):
+            write(tablet, "insert", *keys)
+            tablet.flush()
+        tablet.log.gc()
+        steps = [tablet.compact]
+        [done] = rebuild(life.live, tmp_path / "new", new_identity=new_identity,
+                         progress=lambda progress: progress.step == "writing" and steps and steps.pop()())
+    assert (done.count, steps, sorted(rows_in(tmp_path / "new", None))) == (4, [], [1, 2, 3, 4])
 
 
 def test_rows_that_are_read_after_their_files_were_replaced_are_not_called_corrupt(tmp_path: Path) -> None:
