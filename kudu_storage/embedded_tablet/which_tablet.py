@@ -37,7 +37,7 @@ def choose(roots: ServerRoots, tablet_id: str | None, table_name: str | None) ->
             found = [files for files in found if there[files.tablet_id].table_name == table_name]
             if not found:
                 raise NotFound(f"no table {table_name!r} in this directory", path=str(roots.wal_root),
-                               advice="one of " + ", ".join(names[:20]))
+                               advice="one of " + ", ".join(names[:20]) if names else _MAKE_IT)
     if not found:
         raise NotFound("no tablet in this directory", path=str(roots.wal_root), advice=_MAKE_IT)
     if len(found) > 1:
