@@ -46,7 +46,7 @@ def age_problem(read: ReadReplica) -> Problem | None:
             OutdatedSuperblock.kind, read.log.segments[0].sequence, None,
             f"the tablet metadata is older than the log, which starts at index {starts_at}: the operations between "
             "them are missing",
-            "add the earlier segments, or use the data files and the tablet metadata that belong to this log")
+            "add the earlier segments, or use the data files and both metadata files that belong to this log")
     return None
 
 

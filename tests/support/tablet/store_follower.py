@@ -20,7 +20,7 @@ class Follower:
     def __init__(self, directory, schema=SCHEMA, history_seconds=-1):
         self.roots, self.clock, self.store = server_roots(directory), HybridClock(), None
         format_file_system(self.roots)
-        lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema)
+        lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema, term=1)
         self.history_seconds = history_seconds
         self.open()
 

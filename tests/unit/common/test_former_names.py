@@ -1,4 +1,4 @@
-"""Imports, pickles and logging configurations that name modules of release 0.3.0 keep working."""
+"""Imports, pickles and logging configurations that name modules of earlier releases keep working."""
 from __future__ import annotations
 
 import importlib

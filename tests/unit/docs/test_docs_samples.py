@@ -110,6 +110,20 @@ def test_all_pages_run_in_one_directory_in_reading_order(tmp_path: Path) -> None
         check_page(tmp_path, page)
 
 
+@pytest.mark.real_time
+def test_the_readmes_benchmarks_print_its_lines_with_other_figures(tmp_path: Path) -> None:
+    def shape(line: str) -> str:
+        return " ".join(re.sub(r"(?<= )\(?[\d,.]*\d[\d,.)%-]*(?= |$)", "N", line.strip("- ")).split())
+
+    typed, *shown = next(block.text for block in blocks_of((ROOT / "README.md").read_text())
+                         if block.language == "console").splitlines()
+    assert typed == "$ .venv/bin/pytest bench"
+    done = subprocess.run([Path(sys.executable).with_name("pytest"), "bench", "-k", "slow or (tasks and not 64)",
+                           "--rounds", "1", "-p", "no:cacheprovider", "--basetemp", tmp_path / "bench"], cwd=ROOT,
+                          env={**os.environ, "PYTEST_ADDOPTS": ""}, capture_output=True, text=True, check=True)
+    assert {shape(line) for line in shown if line != "..."} <= set(map(shape, done.stdout.splitlines()))
+
+
 PAGES = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("bench/**/*.md")])
 
 
