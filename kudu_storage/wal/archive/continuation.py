@@ -152,7 +152,7 @@ class Archive:
         result.other_timelines = [str(timeline.location) for timeline in found]
         end = max(chosen.segments)
         for later in found:
-            if result.problem is None and result.files and result.files[-1].sequence >= end \
+            if result.problem is None and result.files and result.files[-1].sequence == end \
                     and later.number > chosen.number and min(later.segments) > end + 1:     # V6
                 result.is_cut, result.problem = True, Problem(
                     MissingSegment.kind, None, None, f"the log cannot be continued with {chosen.name_of(end + 1)}: "
