@@ -65,7 +65,8 @@ def _is_older(read: ReadReplica, superblock: Superblock) -> bool:
         return True     # The consensus metadata beside it is older, since a term is durable before its operations.
     # An empty MemRowSet is replaced without a flush by each ALTER, and by a flush that has not finished.
     next_memrowset_id_max = superblock.last_durable_mrs_id + 2 + superblock.schema_version
-    return (read.log.generation > extras_of(superblock.message).generation or named.later_rowset_id >= 0
+    extras = extras_of(superblock.message)      # Kudu drops them when it rewrites a superblock, which is then newer.
+    return ((extras.ByteSize() > 0 and read.log.generation > extras.generation) or named.later_rowset_id >= 0
             or named.lowest_active_memrowset_id > next_memrowset_id_max)
 
 

@@ -37,9 +37,9 @@ OPTIONS = TabletOptions(log={"segment_size": "16KiB", "compression": "none"}, ma
 PATIENT = TransportOptions(update_timeout_s=WAIT_S, vote_timeout_s=WAIT_S)
 
 
-def lay_out(roots, members, schema=SCHEMA, *, term=0, **fields):
+def lay_out(roots, members, schema=SCHEMA, **fields):
     """The files of a new replica."""
-    consensus = message_class("kudu.consensus.ConsensusMetadataPB")(current_term=term)
+    consensus = message_class("kudu.consensus.ConsensusMetadataPB")(current_term=0)
     fill_config(consensus.committed_config, members)
     write_consensus_metadata(roots.metadata_root / "consensus-meta" / TABLET, consensus)
     superblock = message_class("kudu.tablet.TabletSuperBlockPB")(

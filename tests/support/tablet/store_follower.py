@@ -6,6 +6,7 @@ from support.tablet.write_requests import SCHEMA, TABLET
 
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import message_class
@@ -20,9 +21,13 @@ class Follower:
     def __init__(self, directory, schema=SCHEMA, history_seconds=-1):
         self.roots, self.clock, self.store = server_roots(directory), HybridClock(), None
         format_file_system(self.roots)
-        lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema, term=1)
+        lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema)
         self.history_seconds = history_seconds
         self.open()
+        path = self.roots.metadata_root / "consensus-meta" / TABLET
+        consensus = read_consensus_metadata(path).message
+        consensus.current_term = 1      # As in Raft, the term is durable before its operations.
+        write_consensus_metadata(path, consensus)
 
     def open(self, directory=None):
         if directory is not None:

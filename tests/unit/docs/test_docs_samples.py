@@ -120,7 +120,8 @@ def test_the_readmes_benchmarks_print_its_lines_with_other_figures(tmp_path: Pat
     assert typed == "$ .venv/bin/pytest bench"
     done = subprocess.run([Path(sys.executable).with_name("pytest"), "bench", "-k", "slow or (tasks and not 64)",
                            "--rounds", "1", "-p", "no:cacheprovider", "--basetemp", tmp_path / "bench"], cwd=ROOT,
-                          env={**os.environ, "PYTEST_ADDOPTS": ""}, capture_output=True, text=True, check=True)
+                          env={name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")},
+                          capture_output=True, text=True, check=True)
     assert {shape(line) for line in shown if line != "..."} <= set(map(shape, done.stdout.splitlines()))
 
 
