@@ -61,13 +61,16 @@ def require_current_superblock(named: NamedStores, path: str) -> None:
 
 def _is_older(read: ReadReplica, superblock: Superblock) -> bool:
     named, last, term = read.replayer.named, read.replayer.tally.last_opid, read.report.current_term
-    if last is not None and term is not None and last[0] > term:
-        return True     # The consensus metadata beside it is older, since a term is durable before its operations.
+    extras = extras_of(superblock.message)
+    # A term is durable before its operations, so this consensus metadata is older. The superblock need not be as old.
+    if last is not None and term is not None and last[0] > term >= max((s.term for s in extras.term_starts), default=0):
+        return True
+    # Kudu drops all extras when it rewrites a superblock, which is then newer.
+    if extras.ListFields() and read.log.generation > extras.generation:
+        return True
     # An empty MemRowSet is replaced without a flush by each ALTER, and by a flush that has not finished.
     next_memrowset_id_max = superblock.last_durable_mrs_id + 2 + superblock.schema_version
-    extras = extras_of(superblock.message)      # Kudu drops them when it rewrites a superblock, which is then newer.
-    return ((extras.ByteSize() > 0 and read.log.generation > extras.generation) or named.later_rowset_id >= 0
-            or named.lowest_active_memrowset_id > next_memrowset_id_max)
+    return named.later_rowset_id >= 0 or named.lowest_active_memrowset_id > next_memrowset_id_max
 
 
 def _reaches_back(read: ReadReplica, superblock: Superblock, starts_at: int) -> bool:
