@@ -545,12 +545,18 @@ class Log(LogConsumers, LogAppender):
     def anchor(self, index: int, owner: str) -> Anchor:
         """Retain entries from `index` on until the returned anchor is released. The anchor is a context manager."""
         self._require_open()
-        anchor = self.anchors.register(index, owner)
-        if self._anchor_record is not None:
-            with self._mutex:
-                if not self._closed and self._directory.is_own:
-                    self._anchor_record.note(anchor.index)
-        return anchor
+        anchor = None
+        try:
+            anchor = self.anchors.register(index, owner)
+            if self._anchor_record is not None:
+                with self._mutex:
+                    if not self._closed and self._directory.is_own:
+                        self._anchor_record.note(anchor.index)
+            return anchor
+        except BaseException:       # such as Ctrl-C, after which nobody has the anchor to release it
+            if anchor is not None:
+                anchor.release()
+            raise
 
     def gc(self) -> GcResult:
         """Run log GC: remove unneeded segments, oldest first, and report what retains the rest.

@@ -164,7 +164,8 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
     authority = dated("company", 2**32)
     with LocalCluster(3, web=True, flags=rpc_flags(tmp_path, dated("server", 2**32, authority), authority),
                       master_flags={"tserver_unresponsive_timeout_ms": 3000},
-                      tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0}
+                      tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0,
+                                     "log_archive_dir": str(tmp_path / "archive")}
                       ) as cluster, cluster.connect() as client:
         table, session = create_table(client, "visits", {"id": "int64 key"}), client.new_session("sync", 60_000)
         prometheus = Prometheus(cluster, tmp_path)
