@@ -199,6 +199,7 @@ def test_the_guide_runs_and_prints_what_it_says(client: kudu.Client, duckdb: Any
     runner = Path(__file__).resolve().parents[1] / "unit/docs/test_docs_samples.py"
     done = subprocess.run([sys.executable, runner, page], cwd=tmp_path, capture_output=True, text=True,
                           check=False, env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+                                            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
                                             "KUDU_MASTER": client.master_addrs[0]})
     assert done.returncode == 0, done.stdout + done.stderr
 

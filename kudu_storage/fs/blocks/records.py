@@ -11,6 +11,7 @@ E4  After corruption, later records are found by their checksums. Contradictions
 from __future__ import annotations
 
 import contextlib
+import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ TYPE: Final = "kudu.BlockRecordPB"
 CREATE: Final = 1
 DELETE: Final = 2
 _SECTOR_BYTES: Final = 512          # what a disk writes in one piece at least
+_NOT_ZERO = re.compile(rb"[^\0]")
 _U32X2: Final = struct.Struct("<II")
 
 
@@ -191,6 +193,10 @@ def _records_behind(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     at = start + 1
     while at + 12 <= len(data):
         size, check = _U32X2.unpack_from(data, at)
+        if not size and not check:      # No record begins with eight zeros, and preallocated space has millions.
+            found = _NOT_ZERO.search(data, at)
+            at = len(data) if found is None else found.start() - 7
+            continue
         end = at + 8 + size + 4
         if size <= PB_RECORD_BYTES_MAX and end <= len(data) and crc32c(data[at:at + 4]) == check \
                 and crc32c(data[at + 8:end - 4]) == struct.unpack_from("<I", data, end - 4)[0]:
