@@ -50,7 +50,6 @@ CASES = {
                            {"kudu_server_rows_memory_limit_bytes": "100x40"}),
     "KuduMaintenanceFailing": ("kudu_maintenance_failed_total", "0x30 1x10", "0+1x40"),
     "KuduLogGrowing": ("kudu_tablet_log_anchored_bytes", "1000000000x40", "5000000000x40"),
-    "KuduLogArchiveFailing": ("kudu_tablet_log_archive_failing", "0x30 1x4 0x5", "1x40"),
     "KuduSlowWrites": ('kudu_rpc_seconds_bucket{method="Write", le="1"}', "0+100x40", "0+90x40", {
         f'kudu_rpc_seconds_bucket{{method="Write", le="{bound}"}}': "0+100x40" for bound in ("2", "+Inf")}),
     "KuduCertificateExpiring": ("kudu_certificate_expiry_time_seconds", "2600000x40", "2590000x40"),
@@ -164,8 +163,7 @@ def test_each_query_has_data_and_alerts_fire_when_a_server_is_killed(tmp_path):
     authority = dated("company", 2**32)
     with LocalCluster(3, web=True, flags=rpc_flags(tmp_path, dated("server", 2**32, authority), authority),
                       master_flags={"tserver_unresponsive_timeout_ms": 3000},
-                      tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0,
-                                     "log_archive_dir": str(tmp_path / "archive")}
+                      tserver_flags={"heartbeat_interval_ms": 200, "flush_threshold_secs": 0, "flush_threshold_mb": 0}
                       ) as cluster, cluster.connect() as client:
         table, session = create_table(client, "visits", {"id": "int64 key"}), client.new_session("sync", 60_000)
         prometheus = Prometheus(cluster, tmp_path)

@@ -185,14 +185,6 @@ groups:
         annotations:
           summary: "A replica on {{ $labels.instance }} retains {{ $value | humanize1024 }}B of WAL."
           description: "Its page /log-anchors shows what holds the segments. A restart would have to replay them."
-      - alert: KuduLogArchiveFailing
-        expr: max by (job, instance) (kudu_tablet_log_archive_failing) > 0
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} cannot archive its WAL segments."
-          description: "Log GC keeps them until it can. The command cluster doctor shows the error."
       - alert: KuduSlowWrites
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(kudu_rpc_seconds_bucket{method="Write"}[5m]))) > 1
         for: 10m
