@@ -553,7 +553,7 @@ class Log(LogConsumers, LogAppender):
                     if not self._closed and self._directory.is_own:
                         self._anchor_record.note(anchor.index)
             return anchor
-        except BaseException:       # such as Ctrl-C, after which nobody has the anchor to release it
+        except BaseException:       # such as Ctrl-C, after which the caller cannot release the anchor
             if anchor is not None:
                 anchor.release()
             raise
