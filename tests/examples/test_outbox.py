@@ -3,10 +3,12 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import random
 import re
 import shlex
 import shutil
+import signal
 import socket
 import sqlite3
 import subprocess
@@ -107,7 +109,13 @@ def test_each_message_is_delivered_once_although_workers_are_killed(tmp_path: Pa
                 elif (victim := server.lock_holder(locks[fault])) != server.process.pid:
                     server.kill_one(victim)
                 else:       # With --preload, the master is the owner. Its workers take over, and then exit.
+                    workers = server.workers(WORKERS)
                     server.kill_one(victim)
+                    count = len(load.acknowledged) + MESSAGES_PER_STEP
+                    wait(lambda: not server.pids() or len(load.acknowledged) >= count, "a takeover")    # noqa: B023
+                    for pid in workers:     # A sync worker misses its master's end while requests are waiting.
+                        with contextlib.suppress(ProcessLookupError):
+                            os.kill(pid, signal.SIGTERM)
                     server.wait()
                     server.start()
                 wait_for_messages()
