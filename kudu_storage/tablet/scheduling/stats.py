@@ -21,10 +21,10 @@ def ended_json(ended: EndedAction, now: float) -> dict[str, Any]:
 
 
 def failures_json(tablet: RegisteredTablet, now: float) -> list[dict[str, Any]]:
-    """Describe a tablet's failures. "kind" is None if collecting its statistics failed."""
+    """Describe a tablet's failures, but not actions that found nothing to do. "kind" is None for its statistics."""
     return [{"tablet_id": tablet.tablet_id, "kind": kind, "rowset_id": rowset_id, "error": failure.error,
              "attempts": failure.attempts, "retry_in_seconds": max(0.0, failure.until - now)}
-            for kind, rowset_id, failure in tablet.all_failures()]
+            for kind, rowset_id, failure in tablet.all_failures() if failure.failed]
 
 
 def totals_json(totals: Mapping[Kind, Total]) -> dict[Kind, dict[str, float]]:

@@ -325,6 +325,7 @@ def test_an_action_that_finds_nothing_to_do_is_not_retried_immediately(clock: Ma
     assert scheduler.run_one() is not None
     assert scheduler.run_one() is None
     assert scheduler.stats()["totals"]["flush_memrowset"] == {"done": 0, "nothing": 1, "failed": 0, "seconds": 0.0}
+    assert scheduler.stats()["failures"] == []
     clock.time += 1
     assert scheduler.run_one() is not None and len(one.ran) == 2
 
