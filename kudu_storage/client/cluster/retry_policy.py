@@ -1,7 +1,7 @@
 """The retry policy: maps the error of a failed attempt to the next action. Pure.
 
-It agrees with Kudu's clients, which differ in one point: they recognize a deposed leader by the status alone
-(ILLEGAL_STATE, ABORTED), because servers give no better code for it.
+Like Kudu's clients, it recognizes a deposed leader by the status alone (ILLEGAL_STATE, ABORTED), because servers give
+no better code for it.
 """
 from __future__ import annotations
 
@@ -54,6 +54,8 @@ _SERVER: Final = {
 _STATUS: Final = {
     statuses.ILLEGAL_STATE: Next.OTHER_LEADER, statuses.ABORTED: Next.OTHER_LEADER,
     statuses.SERVICE_UNAVAILABLE: Next.AGAIN,
+    # A new leader of Kudu says this of a retry if it is still preparing the attempt that it received as a follower.
+    statuses.ALREADY_PRESENT: Next.AGAIN,
 }
 
 

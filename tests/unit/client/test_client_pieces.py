@@ -194,6 +194,7 @@ def test_errors_say_what_to_do_next() -> None:
     assert after_tablet_error(7, statuses.NOT_FOUND) is Next.REOPEN
     assert after_tablet_error(5, statuses.INVALID_ARGUMENT) is Next.FAIL
     assert after_tablet_error(19, statuses.SERVICE_UNAVAILABLE) is Next.AGAIN
+    assert after_tablet_error(1, statuses.ALREADY_PRESENT) is Next.AGAIN
     assert after_master_error(7, statuses.ILLEGAL_STATE) is Next.OTHER_LEADER
     assert after_master_error(3, statuses.NOT_FOUND) is Next.FAIL
 
