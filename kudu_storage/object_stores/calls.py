@@ -76,7 +76,7 @@ class Calls:
         return self._silent_since < math.inf
 
     def hurry(self) -> None:
-        """Shorten the waits of all threads from now on (Q1)."""
+        """Shorten the waits of all threads, until a later call has its response in time (Q1)."""
         self._hurried_at = min(self._hurried_at, time.monotonic())
 
     def run(self, function: Callable[[], _Result]) -> _Result:
@@ -87,6 +87,8 @@ class Calls:
         call = _Call(partial(self._noting_silence, function))
         call.start()
         self._wait(call)
+        if call.began > self._hurried_at + GRACE_S:     # The abandoned work has ended, and this is other work.
+            self._hurried_at = math.inf
         return call.result()
 
     def run_unawaited(self, function: Callable[[], object]) -> None:

@@ -40,6 +40,11 @@ def test_abandoned_work_does_not_wait_long_in_any_thread():
         calls.hurry()
         assert isinstance(waiting.exception(), TimeoutError) and time.monotonic() - began < 2 * GRACE_S
     responds.set()
+    wait_until(lambda: time.monotonic() > began + 2 * GRACE_S, "the end of the grace period")
+    calls.run(lambda: None)
+    with pytest.raises(TimeoutError, match="for 60 s"):
+        calls.run((never := threading.Event()).wait)
+    never.set()
 
 
 @pytest.mark.parametrize(("scheme", "expected"), [("s3", ["2000"]), ("hdfs", ["1000", "2000"])])
