@@ -24,6 +24,7 @@ from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.binary_strings import BinaryStrings
+from kudu_storage.query.ddl.refusals import may_be_refused, refuse
 from kudu_storage.query.dispatch import Dispatcher, Remainder
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
@@ -259,16 +260,21 @@ class SqlConnection:
         run = functools.partial(self._connection.executemany if is_many else self._connection.execute, query, values)
         self._run(script, self._planned(query, values, run) if isinstance(query, str) and not is_many else run)
 
-    def _run_once(self, statement: SqlStatement, text: str, values: object, start: Callable[[Any], Any]) -> Any:
+    def _run_once(self, statement: SqlStatement, text: str, values: object, start: Callable[[Any], Any],
+                  condition: str = "true") -> Any:
         """Return what `start` makes of a relation for a query that was made of a statement's parts (single_run.py)."""
         def run() -> Any:
-            relation = bound_when_run(self._connection, text, values)
+            relation = bound_when_run(self._connection, text, values, condition)
             return self._planned_now(text, values, lambda: start(relation))
 
         return self._run(Script.of(statement.without_target()), run)
 
     def _time_zone(self) -> str:
         return str(self._connection.sql("SELECT current_setting('TimeZone')").fetchall()[0][0])
+
+    def _databases_and_schemas(self) -> list[str]:
+        rows = self._connection.sql("SELECT database_name, schema_name FROM duckdb_schemas()").fetchall()
+        return [name for row in rows for name in row]
 
     def _discard_result(self) -> None:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
@@ -325,6 +331,8 @@ class SqlConnection:
         """Return the writes to tables and views in memory, and the scope afterwards. Raises ReadOnly, Unsupported."""
         writes = []
         for statement in script:
+            if may_be_refused(statement):
+                refuse(statement, self._databases_and_schemas, self._catalog.names)
             if statement.database_copy is not None:
                 refuse_database_copy(statement.database_copy, scope)
             refuse_stored_pipe(statement)

@@ -12,7 +12,7 @@ from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl import CreateTable, DdlResult, Listing, Statement, parse_ddl
 from kudu_storage.query.ddl.names import find_name
-from kudu_storage.query.ddl.refusals import may_be_refused, refuse
+from kudu_storage.query.ddl.refusals import may_be_refused
 from kudu_storage.query.dml.parser import Change, Insert, parse_dml
 from kudu_storage.query.dml.placeholders import combined, values_by_name
 from kudu_storage.query.row_stream import add_outcome
@@ -65,8 +65,6 @@ class Dispatcher:
                 self._connection.execute(Script.of(statement)).complete()
                 done_count += 1
                 self._check_interrupt()
-            if may_be_refused(last):
-                refuse(last, self._databases_and_schemas, self._catalog.names)
             return finish((self._run_repeatedly if is_many else self._run_one)(last, values))
         except BaseException as error:
             if earlier:
@@ -180,9 +178,6 @@ class Dispatcher:
             "SELECT current_database(), current_schema(), list(table_name) FROM duckdb_tables() WHERE temporary")
         return name in map(fold, temporary or ()) or not (
             "memory" in qualifiers or (database, schema) == ("memory", "main"))
-
-    def _databases_and_schemas(self) -> list[str]:
-        return [name for row in self._query("SELECT database_name, schema_name FROM duckdb_schemas()") for name in row]
 
     def _refuse_transaction(self) -> None:
         """Outside of a transaction, each query has an ID of its own (D2)."""

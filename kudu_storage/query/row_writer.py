@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.query.dml.conversions import Converter
+from kudu_storage.query.dml.conversions import IS_EXPORTED_EXACTLY, Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.query.file_types import may_read_text_file, with_types_of_all_rows
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
 
 _BATCH_ROWS: Final = 16_384
+_WITHOUT_NUMBERS: Final = ("BINARY", "BOOL", "DATE", "STRING", "UNIXTIME_MICROS", "VARCHAR")
 
 
 class RowWriter:
@@ -45,23 +46,24 @@ class RowWriter:
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
         target = self._catalog.open_for_writing(parsed.table)
         query = row_query(parsed, self._schema(target))
-        has_times = any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in self._schema(target))
-        converter = self._converter(has_times)
-        with self._running(query.text, values) as reader:
+        converted = list(query.columns or self._schema(target))[query.key_count:]
+        converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
+        has_numbers = any(column.type.name not in _WITHOUT_NUMBERS for column in converted)
+        with self._running(query.text, values, has_numbers) as reader:
             return self._write(parsed, target, query, reader, converter)
 
     def create_and_fill(self, table: str, text: str, values: Mapping[str, object],
                         create: Callable[[Any], bool]) -> int | None:
         """Write a query's rows after `create` has made a table of their Arrow schema. None means that it has not."""
         converter = self._converter(has_times=True)
-        with self._running(text, values) as reader:
+        with self._running(text, values, has_numbers=True) as reader:
             if not create(reader.schema):
                 return None
             try:
                 target, insert = self._catalog.open_for_writing(table), Insert(table, "insert", text, is_by_name=True)
                 given = [column for column in self._schema(target) if not column.auto_incrementing]
-                has_numbers = AUTO_INCREMENTING_NAME in reader.schema.names     # a match by position leaves them out
-                return self._write(insert, target, RowQuery(text, given if has_numbers else None), reader, converter)
+                is_numbered = AUTO_INCREMENTING_NAME in reader.schema.names     # a match by position leaves that out
+                return self._write(insert, target, RowQuery(text, given if is_numbered else None), reader, converter)
             except BaseException as error:
                 add_outcome(error, f"the new table {table!r} remains")
                 raise
@@ -74,7 +76,7 @@ class RowWriter:
         return Converter(duckdbs.cursor, self._connection._time_zone() if has_times else "UTC")
 
     @contextmanager
-    def _running(self, text: str, values: Mapping[str, object]) -> Iterator[Any]:
+    def _running(self, text: str, values: Mapping[str, object], has_numbers: bool) -> Iterator[Any]:
         """Yield a `pyarrow.RecordBatchReader` of the query's result (O2)."""
         connection = self._connection
         with _before_writing():
@@ -82,7 +84,8 @@ class RowWriter:
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
             reader = connection._run_once(self._statement, text, dict(values) or None,
-                                          lambda relation: relation.to_arrow_reader(_BATCH_ROWS))
+                                          lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
+                                          IS_EXPORTED_EXACTLY if has_numbers else "true")
         with reader:
             yield reader
 

@@ -16,21 +16,26 @@ from kudu_storage.errors import Unsupported
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.sql_text import SqlStatement
 
+ROW: Final = '"the row"'
 _VARIABLE: Final = "kudu_storage_query"
 _NOT_LAZY: Final = "the stand-in of a query was run"
 _BEFORE: Final = f"""WITH "the stand-in" AS (SELECT error('{_NOT_LAZY}')), "the query" AS NOT MATERIALIZED ("""
-_AFTER: Final = f") FROM query_table(getvariable('{_VARIABLE}'))"
+_AFTER: Final = f") FROM query_table(getvariable('{_VARIABLE}')) {ROW} WHERE "
 
 
-def bound_when_run(connection: Any, text: str, values: object) -> Any:
-    """Return a relation that must be run at once, and only once. Only its result has the query's columns."""
+def bound_when_run(connection: Any, text: str, values: object, condition: str) -> Any:
+    """Return a relation that must be run at once, and only once. Only its result has the query's columns.
+
+    `condition` is evaluated for each row of the query, which it calls ROW.
+    """
     connection.execute(f"SET VARIABLE {_VARIABLE} = 'the stand-in'")
     try:
-        relation = connection.sql(f"{_BEFORE}\n{text}\n{_AFTER}", params=values)
+        relation = connection.sql(f"{_BEFORE}\n{text}\n{_AFTER}{condition}", params=values)
     except import_duckdb().InvalidInputException as error:
         if _NOT_LAZY not in str(error).partition("\n")[0]:
             raise
-        return connection.sql(text, params=values)      # as for PIVOT, DuckDB runs it at once and keeps its rows
+        # DuckDB runs a PIVOT at once, and keeps its rows.
+        return connection.sql(f"FROM (\n{text}\n) {ROW} WHERE {condition}", params=values)
     connection.execute(f"SET VARIABLE {_VARIABLE} = 'the query'")
     return relation
 

@@ -200,6 +200,8 @@ def test_impalas_other_statements_and_its_databases_are_refused_by_name(tmp_path
                 "DROP SCHEMA IF EXISTS DB CASCADE": 'would not drop "impala::db.t"'}.items():
             with pytest.raises(Unsupported, match=reason):
                 tablet.sql(text, writable=writable)
+        with pytest.raises(Unsupported, match="no databases"):
+            tablet.sql("SELECT 1", writable=writable).query("r", "DROP TABLE IF EXISTS db.t")
         assert tablet.sql("DROP SCHEMA IF EXISTS mine; CREATE SCHEMA mine; DROP TABLE IF EXISTS mine.u; "
                           "ATTACH ':memory:' AS other; CREATE TABLE other.u (a INT); DROP TABLE IF EXISTS other.u; "
                           "SELECT count(*) FROM duckdb_tables()", writable=writable).fetchall() == [(0,)]

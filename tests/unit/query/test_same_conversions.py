@@ -84,6 +84,11 @@ def test_sql_stores_no_time_that_could_not_be_read_back(tablet):
             assert by_sql(tablet, column, value) == REFUSED, value
 
 
+def test_sql_stores_no_huge_unsigned_number_as_a_negative_one(tablet):
+    assert [by_sql(tablet, column, str(2**128 - 1)) for column in "if"] == [REFUSED] * 2
+    assert [by_sql(tablet, "i", value) for value in ("7::uhugeint", "-7::hugeint")] == [7, -7]
+
+
 def test_sql_keeps_the_spellings_that_only_duckdb_has(tablet):
     assert by_sql(tablet, "i", "'0x1F'") == 31
     assert [by_sql(tablet, "f", "?", text) for text in ("1_000", "+inf")] == [1000, float("inf")]
