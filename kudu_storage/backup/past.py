@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Backups, StoredBackup, newest_chain, open_backup
-from kudu_storage.backup.encryption import Keys
+from kudu_storage.backup.encryption import KEY_SOURCES, Keys
 from kudu_storage.backup.snapshots import Snapshot
 from kudu_storage.changes.rounds import WHY_DIVERGED, newest_column_id
 from kudu_storage.client.cluster import statuses
@@ -22,6 +22,7 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CorruptionError, HistoryDiverged, InvalidArgument, MissingKey
+from kudu_storage.object_stores.paths import Location
 
 TRY_FULL: Final = "--full in `table backup`, which begins a new chain of backups"
 _log = logging.getLogger(__name__)
@@ -38,6 +39,8 @@ class Past:
     @classmethod
     def read(cls, earlier: Backups, keys: Keys, *, full: bool = False) -> Past:
         """Raises CorruptionError, DiskError, MissingKey or InvalidArgument."""
+        if full and earlier and not keys.are_given:
+            _warn_if_encrypted(earlier[max(earlier)], keys)
         return cls(earlier, [] if full or not earlier else _chain(earlier, keys), _highest_column_id(earlier, keys))
 
     async def chain_before(self, snapshot: Snapshot) -> Sequence[StoredBackup]:
@@ -69,6 +72,15 @@ def _chain(earlier: Backups, keys: Keys) -> list[StoredBackup]:
         raise InvalidArgument("a key was given, but the table's newest backup is not encrypted",
                               path=str(chain[-1].path), advice=TRY_FULL)
     return chain
+
+
+def _warn_if_encrypted(newest: Location, keys: Keys) -> None:
+    with suppress(CorruptionError):
+        try:
+            open_backup(newest, keys)
+        except MissingKey:
+            _log.warning("the new backup will not be encrypted, unlike the previous one in %s; try: a key in %s",
+                         newest, KEY_SOURCES)
 
 
 def _highest_column_id(earlier: Backups, keys: Keys) -> int:

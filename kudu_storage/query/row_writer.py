@@ -9,10 +9,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from kudu_storage.common.caller_warnings import warn_caller
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.query.csv_guesses import guesses_about
 from kudu_storage.query.dml.conversions import IS_EXPORTED_EXACTLY, Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
-from kudu_storage.query.file_types import may_read_text_file, with_types_of_all_rows
+from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.row_stream import (
     NOTHING_WRITTEN,
@@ -82,12 +85,22 @@ class RowWriter:
         with _before_writing():
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
-                text = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
+                text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
+                self._report_guesses(reads, values)
             reader = connection._run_once(self._statement, text, dict(values) or None,
                                           lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
                                           IS_EXPORTED_EXACTLY if has_numbers else "true")
         with reader:
             yield reader
+
+    def _report_guesses(self, reads: list[CsvRead], values: Mapping[str, object]) -> None:
+        """A guess is often right, so only a statement that is checked fails for it."""
+        mode = self._connection._writing
+        with self._connection._connection.cursor() as cursor:
+            for guess, advice in [found for read in reads for found in guesses_about(read, values, cursor)]:
+                if mode.dry_run or mode.check_first:
+                    raise InvalidArgument(guess, advice=advice)
+                warn_caller(f"{guess}; try: {advice}")
 
     def _write(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
                converter: Converter) -> int:

@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.common.limits import MIB
-from kudu_storage.errors import RowError, RowErrors, RowExists
+from kudu_storage.errors import RowError, RowErrors, RowExists, RowImmutable
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.dml.row_queries import as_compared_by_kudu
 from kudu_storage.query.row_stream import RowStream
@@ -55,7 +55,9 @@ def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, 
                connection: SqlConnection, check_interrupt: Callable[[], None], keep: Callable[[Any], object]) -> int:
     """Return the number of rows, and give each batch to `keep`. Raises what writing them now would raise."""
     columns = target.source.schema
-    has_new_keys = operation == "insert" and not any(column.auto_incrementing for column in columns)
+    sets_immutable = any(column.immutable and column.name in schema.names for column in columns)
+    has_new_keys = (operation == "upsert" and sets_immutable) or (
+        operation == "insert" and not any(column.auto_incrementing for column in columns))
     keys = []
 
     def noted() -> Iterator[Any]:
@@ -74,11 +76,11 @@ def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, 
         raise RowErrors(report.errors, report.refused)
     if keys:
         with closing(connection.cursor()) as cursor:
-            _refuse_duplicates(cursor, import_pyarrow().Table.from_batches(keys), table, target)
+            _refuse_duplicates(cursor, import_pyarrow().Table.from_batches(keys), table, target, operation)
     return report.rows
 
 
-def _refuse_duplicates(cursor: SqlConnection, keys: Any, table: str, target: Target) -> None:
+def _refuse_duplicates(cursor: SqlConnection, keys: Any, table: str, target: Target, operation: str) -> None:
     """Raise RowErrors for the keys that the table has already, and for those that are repeated."""
     schema = cursor._as_read(target.source).schema
     names = [quote(name) for name in column_names(schema)[:schema.key_column_count]]
@@ -92,11 +94,14 @@ def _refuse_duplicates(cursor: SqlConnection, keys: Any, table: str, target: Tar
         FROM new LEFT JOIN old USING ({', '.join(f'k{place}' for place in range(len(names)))})
         WHERE rejected > 0 ORDER BY ALL LIMIT {_ERRORS_MAX}""").to_arrow_table()
     if len(found):
-        raise RowErrors([_duplicate(found, row, target) for row in range(len(found))], found.columns[-1][0].as_py())
+        raise RowErrors([_duplicate(found, row, target, operation) for row in range(len(found))],
+                        found.columns[-1][0].as_py())
 
 
-def _duplicate(found: Any, row: int, target: Target) -> RowError:
+def _duplicate(found: Any, row: int, target: Target, operation: str) -> RowError:
     schema = target.source.schema
     cells = [values[row].as_py() if column.type.is_binary else cell_of(column, values[row].as_py())
              for column, values in zip(schema.key_columns, found.columns, strict=False)]
-    return error_of_row(schema, RowExists.code, "insert", cells, "key already present")
+    if operation == "upsert":
+        return error_of_row(schema, RowImmutable.code, operation, cells, "UPDATE not allowed for immutable column")
+    return error_of_row(schema, RowExists.code, operation, cells, "key already present")

@@ -5,11 +5,10 @@ in the connection's TimeZone. A range that is dropped could thus have other rows
 """
 from __future__ import annotations
 
-import inspect
-import warnings
 from functools import cached_property
 from typing import Any, Final
 
+from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl.constants import scratch_connection, value_of
 from kudu_storage.query.ddl.statements import Constant
@@ -35,11 +34,10 @@ class Evaluator:
             in_ddl, in_queries = self._in_both_zones(meaning.format(constant))
             if in_ddl != in_queries:
                 self._may_warn = False
-                warnings.warn(
+                warn_caller(
                     f"column {column.name!r}: {constant} means {in_ddl} in this statement, because DDL uses UTC, but "
                     f"{in_queries} in INSERT and WHERE, which use the connection's TimeZone {self._time_zone}; try: a "
-                    "time with its offset, as in '2026-03-14 00:00:00+00', or SET TimeZone = 'UTC'",
-                    stacklevel=_level_of_caller())
+                    "time with its offset, as in '2026-03-14 00:00:00+00', or SET TimeZone = 'UTC'")
         return value
 
     @cached_property
@@ -55,11 +53,3 @@ class Evaluator:
                         for zone in ("UTC", self._time_zone)]
         except import_duckdb().Error:
             return [None, None]
-
-
-def _level_of_caller() -> int:
-    """Return the `stacklevel` of the nearest caller outside of this package."""
-    frame, level = inspect.currentframe(), 0
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("kudu_storage."):
-        frame, level = frame.f_back, level + 1
-    return level

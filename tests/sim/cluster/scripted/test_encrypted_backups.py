@@ -13,7 +13,7 @@ from support.models.table_histories import altered, contents, rows_of, write
 
 import kudu_storage.client as kudu
 from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup import backup_checkpoint, backup_table, plaintext, restore_table
+from kudu_storage.backup import backup_checkpoint, backup_table, past, plaintext, restore_table
 from kudu_storage.backup.encryption import Keys
 from kudu_storage.backup.following import Follower
 from kudu_storage.errors import MissingKey, WrongKey
@@ -53,6 +53,14 @@ def test_an_encrypted_chain_needs_its_key_in_each_command(cluster, client, tmp_p
         restore_table(client, root, new_table_name="other", key=OTHER_KEY)
     with pytest.raises(MissingKey):
         backup_table(table, root)
+
+
+def test_a_plaintext_backup_after_an_encrypted_one_is_warned_of(cluster, client, tmp_path):
+    backup_table(table := new_table(client), tmp_path, key=KEY)
+    logging.getLogger(past.__name__).addHandler(warnings := BufferingHandler(10))
+    for _ in range(2):
+        backup_table(table, tmp_path, full=True)
+    assert ["will not be encrypted" in record.getMessage() for record in warnings.buffer] == [True]
 
 
 def test_a_full_backup_changes_the_key(cluster, client, tmp_path):
