@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.csv_guesses import guesses_about
-from kudu_storage.query.dml.conversions import IS_EXPORTED_EXACTLY, Converter
+from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
@@ -25,6 +25,7 @@ from kudu_storage.query.row_stream import (
     rows_of_values,
     write_rows,
 )
+from kudu_storage.query.single_run import ROW
 from kudu_storage.query.source import Target, WritableCatalog
 from kudu_storage.query.sql_text import SqlStatement, fold
 from kudu_storage.query.write_checks import check_rows, spool
@@ -36,6 +37,11 @@ if TYPE_CHECKING:
 
 _BATCH_ROWS: Final = 16_384
 _WITHOUT_NUMBERS: Final = ("BINARY", "BOOL", "DATE", "STRING", "UNIXTIME_MICROS", "VARCHAR")
+# A condition that fails a query for a row that would reach the Converter wrongly: DuckDB exports a UHUGEINT to Arrow as
+# a signed number. For other types it is true before the query runs.
+_IS_EXPORTED_EXACTLY: Final = f"""CASE WHEN contains(typeof({ROW}), ' UHUGEINT')
+    AND regexp_matches({ROW}::VARCHAR, '\\d{{39}}')
+    THEN error('a UHUGEINT of 39 digits cannot be written without an explicit CAST') ELSE true END"""
 
 
 class RowWriter:
@@ -89,7 +95,7 @@ class RowWriter:
                 self._report_guesses(reads, values)
             reader = connection._run_once(self._statement, text, dict(values) or None,
                                           lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
-                                          IS_EXPORTED_EXACTLY if has_numbers else "true")
+                                          _IS_EXPORTED_EXACTLY if has_numbers else "true")
         with reader:
             yield reader
 

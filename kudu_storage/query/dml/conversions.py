@@ -16,7 +16,6 @@ from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_c
 from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
 from kudu_storage.errors import WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
-from kudu_storage.query.single_run import ROW
 from kudu_storage.query.sql_text import literal
 from kudu_storage.query.sql_text.columns import sql_type
 from kudu_storage.schema.arrow_types import PER_SECOND, UTC_NAMES
@@ -38,11 +37,6 @@ _TEXT_REASONS: Final = {
 _FURTHER_TIMES: Final = r"^\s*(\d{3}[^.]*(\.\d{0,6}0*(\D.*)?)?|(?i:epoch)\s*)$"
 _FURTHER_INTEGERS: Final = r"^\s*0[xXbB]"
 _FURTHER_REALS: Final = r"^\s*[-+]?((?i:inf|infinity|nan)|[\d_.]{1,38})\s*$"
-# A condition that fails a query for a row that would reach the Converter wrongly: DuckDB exports a UHUGEINT to Arrow as
-# a signed number. For other types it is true before the query runs.
-IS_EXPORTED_EXACTLY: Final = f"""CASE WHEN contains(typeof({ROW}), ' UHUGEINT')
-    AND regexp_matches({ROW}::VARCHAR, '\\d{{39}}')
-    THEN error('a UHUGEINT of 39 digits cannot be written without an explicit CAST') ELSE true END"""
 
 
 class Converter:
