@@ -413,6 +413,12 @@ class WaitTimeout(LogError, TimeoutError):
         return KuduStorageError.__str__(self)
 
 
+class RequestWithdrawn(WaitTimeout):
+    """A request to the owner of a shared directory had no effect, because a wait for it had been given up."""
+
+    kind = "request_withdrawn"
+
+
 # -- the wire ----------------------------------------------------------------------------------------------------------
 class RpcError(KuduStorageError):
     """The base class of errors in the communication between two processes."""

@@ -17,6 +17,7 @@ from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, posit
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.process.threads import sleep
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.ports import ReadClock
@@ -72,7 +73,7 @@ class TabletChangeStream(ChangeStream):
             if now >= self._due_at or rows.applied_timestamp >= self._rounds.position.timestamp:
                 self._due_at = 0.0
                 return True
-            time.sleep(_POLL_S)
+            sleep(_POLL_S)
         return False
 
     def _begin(self) -> tuple[TabletRows, Round, Iterator[ColumnBlock]]:

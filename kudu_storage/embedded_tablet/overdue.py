@@ -5,13 +5,13 @@ and compacts only as much as keeps the number of small rowsets and delta files b
 """
 from __future__ import annotations
 
-import logging
 import time
 from dataclasses import replace
 from typing import Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.maintenance.policies import Action, Policy, disk_bytes_of, possible_actions
@@ -19,7 +19,7 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.short_runs import OPENINGS_MAX
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 _MERGE_BYTES_MAX: Final = 8 * MIB
 _UNDO_FILES_MAX: Final = 8      # Each major delta compaction adds one, and only a merge combines them.
 _ACTIONS_MAX: Final = 64

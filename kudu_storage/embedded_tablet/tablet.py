@@ -14,7 +14,6 @@ B6  Opening, creating and closing are atomic with respect to signals: a handler'
 from __future__ import annotations
 
 import importlib
-import logging
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -46,6 +45,7 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import notice_fork
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
@@ -75,9 +75,9 @@ from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet, Scheduler
 from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 from kudu_storage.wal.log_directory import ensure_directory
-from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_shared
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_shared, check_types
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention",
                           "archive", "archive_timeout"})
 _TABLET_OPTIONS = frozenset({"block_cache_size", "rowset_size", "maintenance", "history_seconds", "max_cell_size",
@@ -143,7 +143,7 @@ class Tablet(TabletReading):
                tablet_id: str | None = None, history_seconds: int | None = None,
                fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
                fs_target_data_dirs_per_tablet: int = DATA_DIRS_PER_TABLET, disk: Disk | None = None,
-               shared: bool = False, **options: Any) -> Tablet:
+               shared: bool = False, timeout: float | None = None, **options: Any) -> Tablet:
         """Durably create a table of one tablet, and open it. Formats a Kudu file system first if there is none.
 
         Args:
@@ -156,7 +156,7 @@ class Tablet(TabletReading):
                 all.
             history_seconds: The minimum time for which an overwritten row version is kept for snapshot scans; -1 means
                 forever. The default is a week.
-            disk, shared, options: As for `open()`.
+            disk, shared, timeout, options: As for `open()`.
 
         Raises:
             InvalidArgument: A directory holds something else, or the table exists.
@@ -166,9 +166,9 @@ class Tablet(TabletReading):
         notice_fork()
         _check_options(options, schema)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
-        check_shared(shared, read_only=False, disk=disk)
+        check_shared(shared, read_only=False, disk=disk, timeout=timeout)
         if shared:
-            return _open_shared(roots, fs_metadata_dir, options, is_new=True, must_create=True, schema=schema,
+            return _open_shared(roots, fs_metadata_dir, options, timeout, is_new=True, must_create=True, schema=schema,
                                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
                                 fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet)
         with uninterrupted, new_tablet(roots, schema, table_name=table_name, tablet_id=tablet_id, disk=disk,
@@ -181,7 +181,8 @@ class Tablet(TabletReading):
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
-             disk: Disk | None = None, read_only: bool = False, shared: bool = False, **options: Any) -> Tablet:
+             disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: float | None = None,
+             allow_added_columns: bool = False, **options: Any) -> Tablet:
         """Open a tablet that `create()` or a Kudu server made, and replay its log.
 
         Other tablets of the same file system may be open in this process.
@@ -200,6 +201,9 @@ class Tablet(TabletReading):
                 voters. Of the options, only `key`, `block_cache_size` and `history_seconds` apply.
             shared: Let any number of processes of this machine open the tablet at once, also across a fork. All of
                 them must pass it, and the same `durability`.
+            timeout: With `shared`, the seconds to wait for the process that has the tablet open; None means no limit.
+            allow_added_columns: The table may have more columns than `create`, if they are nullable or have defaults.
+                So a program still starts after a newer version of it has altered the table.
             **options: The options below.
 
         Other Parameters:
@@ -233,6 +237,7 @@ class Tablet(TabletReading):
             NoSuchBlock: A block that the superblock references is missing.
             DiskError: A file operation failed.
             DirectoryFailed: The tablet has blocks in a failed data directory.
+            WaitTimeout: The timeout has expired.
         """
         notice_fork()
         _check_options(options, create)
@@ -240,12 +245,24 @@ class Tablet(TabletReading):
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if not isinstance(read_only, bool):
             raise WrongType(f"read_only must be a bool, not {read_only!r:.80}", advice="True or False")
-        check_shared(shared, read_only=read_only, disk=disk)
+        check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
+        check_types(allow_added_columns=(allow_added_columns, bool))
+        if allow_added_columns and schema is None:
+            raise InvalidArgument("allow_added_columns has no effect without create", advice="create=schema")
         roots.unlock(provider_of(options.get("key")))
+        if allow_added_columns and schema and not read_only and (found := find(roots, tablet_id, table_name)):
+            tablet = cls.open(path, found, fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir, disk=disk,
+                              shared=shared, timeout=timeout, **options)
+            try:
+                check_same(tablet.schema, schema, tablet.path, allows_added=True)
+            except BaseException:
+                tablet.close()
+                raise
+            return tablet
         if shared:
             if schema is None:
                 choose(roots, tablet_id, table_name)        # No file is made in a directory that has no such table.
-            return _open_shared(roots, fs_metadata_dir, options, is_new=schema is not None, create=schema,
+            return _open_shared(roots, fs_metadata_dir, options, timeout, is_new=schema is not None, create=schema,
                                 table_name=table_name, tablet_id=tablet_id)
         if read_only:
             if schema is not None:
@@ -785,21 +802,22 @@ def _check_options(options: Mapping[str, Any], schema: Schema | None) -> None:
     check_log_options(**_log_options(options))
 
 
-def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], *, is_new: bool,
-                 **arguments: Any) -> Tablet:
-    """The owner may be another process with another working directory, so it gets absolute paths."""
-    directory = str(roots.wal_root)
+def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], timeout: float | None, *,
+                 is_new: bool, **arguments: Any) -> Tablet:
+    """The owner may have another working directory and may outlast symbolic links, so it gets real paths."""
+    timeout = seconds(timeout)
     if is_new:
-        ensure_directory(directory, True, Disk())
-    arguments.update(options, fs_data_dirs=[str(root) for root in roots.data_roots],
-                     fs_metadata_dir=str(roots.metadata_root) if fs_metadata_dir else "")
+        ensure_directory(str(roots.wal_root), True, Disk())
+    directory, *data_dirs = (os.path.realpath(root) for root in (roots.wal_root, *roots.data_roots))
+    arguments.update(options, fs_data_dirs=[] if data_dirs == [directory] else data_dirs,
+                     fs_metadata_dir=os.path.realpath(roots.metadata_root) if fs_metadata_dir else "")
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
     log_options = check_log_options(**_log_options(options))
     if log_options.archive is not None:
         arguments.update(log_options.archive.arguments)
     tablet: Tablet = importlib.import_module("kudu_storage.shared.tablet").SharedTablet(
-        roots, arguments, log_options, _Settings.of(options).limits.cell_bytes)
+        roots, directory, arguments, log_options, _Settings.of(options).limits.cell_bytes, timeout)
     if is_new:      # The owner may have formatted the directories just now.
         roots.unlock(provider_of(options.get("key")))
     return tablet

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
+from kudu_storage.process.threads import start_thread
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record
@@ -169,7 +170,7 @@ def _abort_dropped(staging: Staging, reference: weakref.ref[Transaction]) -> Non
     try:
         staging.close()
     except CalledWithin:        # The collector has interrupted this thread inside the tablet.
-        threading.Thread(target=staging.close, name="kudu-storage-abort", daemon=True).start()
+        start_thread(staging.close)
     warnings.warn("a transaction was garbage collected before the end of its with block, and wrote nothing",
                   ResourceWarning, stacklevel=1)
 

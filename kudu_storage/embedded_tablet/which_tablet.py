@@ -97,9 +97,15 @@ def wanted_schema(create: object) -> Schema | None:
     return create
 
 
-def check_same(there: Schema, wanted: Schema, path: str) -> None:
-    """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ."""
-    found = list(_differences(there, wanted))
+def check_same(there: Schema, wanted: Schema, path: str, *, allows_added: bool = False) -> None:
+    """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ.
+
+    With `allows_added`, the table may have further columns that need no value, after those that are wanted.
+    """
+    names = list(there.names)
+    while allows_added and wanted.find(names[-1]) is None and _is_optional(there.columns[len(names) - 1]):
+        names.pop()
+    found = list(_differences(there, names, wanted))
     if found:
         shown = "; ".join(found[:_DIFFERENCES_SHOWN])
         more = f"; and {len(found) - _DIFFERENCES_SHOWN} more" if len(found) > _DIFFERENCES_SHOWN else ""
@@ -107,7 +113,11 @@ def check_same(there: Schema, wanted: Schema, path: str) -> None:
                               advice="open() without create and then new_table_alterer(), or another table_name")
 
 
-def _differences(there: Schema, wanted: Schema) -> Iterator[str]:
+def _is_optional(column: ColumnSchema) -> bool:
+    return not column.is_key and (column.nullable or column.write_default is not None)
+
+
+def _differences(there: Schema, names: list[str], wanted: Schema) -> Iterator[str]:
     for column in wanted:
         place = there.find(column.name)
         has = None if place is None else _text(there.columns[place])
@@ -115,8 +125,8 @@ def _differences(there: Schema, wanted: Schema) -> Iterator[str]:
             yield f"it has no column {column.name!r}"
         elif has != _text(column):
             yield f"column {column.name!r} is {has}, not {_text(column)}"
-    yield from (f"it has a column {name!r}" for name in there.names if wanted.find(name) is None)
-    if set(there.names) == set(wanted.names) and there.names != wanted.names:
+    yield from (f"it has a column {name!r}" for name in names if wanted.find(name) is None)
+    if set(names) == set(wanted.names) and names != list(wanted.names):
         yield f"its columns come in the order {', '.join(there.names)}"
 
 

@@ -14,10 +14,9 @@ tenant that is closing. Does blocking I/O. May not touch: logs, the contents of 
 """
 from __future__ import annotations
 
+import _thread
 import contextlib
-import logging
 import os
-import threading
 from collections.abc import Sequence
 from typing import Final
 
@@ -29,9 +28,10 @@ from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, DataDirectory
 from kudu_storage.fs.named_blocks import needed_elsewhere, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import after_fork_in_child
 
-_logger = logging.getLogger("kudu_storage")
+_logger = get_logger("kudu_storage")
 
 # (device, inode) of an instance file, to detect its replacement. An inode is not reused while the file is open.
 _Identity = tuple[int, int]
@@ -154,7 +154,7 @@ def open_tenant(roots: ServerRoots, tablet_id: str | None = None, *, disk: Disk 
 
 
 # Reentrant: the garbage collector may close a tablet that was left open, in any line here.
-_lock = threading.RLock()
+_lock = _thread.RLock()
 _open: Final[list[_OpenFileSystem]] = []       # under _lock
 
 
@@ -208,7 +208,7 @@ def _log_corruption(blocks: BlockManager) -> None:
 def _forget_parent() -> None:
     """Forget the parent's tablets in a forked child. Their descriptors stay open: closing them would free nothing."""
     global _lock
-    _lock = threading.RLock()
+    _lock = _thread.RLock()
     _open.clear()
 
 

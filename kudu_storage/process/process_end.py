@@ -4,7 +4,8 @@ X1  Nothing is closed or abandoned until all of the program's `atexit` functions
     registered. They may still write and flush.
 X2  Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
     finalizers remove still exist.
-X3  A forked worker of `multiprocessing` runs no `atexit` function. Its sessions end when its last thread has ended.
+X3  A forked worker of `multiprocessing` runs no `atexit` function. Its sessions end, and its logs are flushed, when its
+    last thread has ended. A child of Celery's pool does not even wait for threads; both are flushed at its last signal.
 X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
     because they may use objects that are newer than themselves.
 """
@@ -18,14 +19,22 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, ClassVar
 
+from kudu_storage.process.forks import after_fork_in_child
+
 _flushes: list[Callable[[], None]] = []
 _endings: list[Callable[[], None]] = []
+_worker_flushes: list[Callable[[], None]] = []
 
 
 def at_process_end(*, flush: Callable[[], None], end: Callable[[], None]) -> None:
     """Register the two steps of one kind of session: `flush` leaves the sessions usable (X2), `end` comes last."""
     _flushes.append(flush)
     _endings.append(end)
+
+
+def at_worker_end(flush: Callable[[], None]) -> None:
+    """Register what stands in for a kind of `Finalizer` in a worker, which calls none (X3)."""
+    _worker_flushes.append(flush)
 
 
 class Finalizer:
@@ -85,7 +94,7 @@ def _other_threads() -> list[threading.Thread]:
 def _end_after_other_threads() -> None:
     while others := _other_threads():
         others[0].join()
-    _call_each(_endings)
+    _call_each([*_endings, *_worker_flushes])
 
 
 def _end_worker() -> None:
@@ -97,11 +106,24 @@ def _end_worker() -> None:
     if _other_threads():
         threading.Thread(target=_end_after_other_threads, name="kudu-storage-exit", daemon=False).start()
     else:
-        _call_each(_endings)
+        _end_after_other_threads()
+
+
+def _end_celery_child(**_: object) -> None:
+    _call_each([*_flushes, *_worker_flushes])
+
+
+def _watch_celery_child() -> None:
+    """Connect in the child, and so after the receivers of the program, which may still write."""
+    if (signals := sys.modules.get("celery.signals")) is not None:
+        signals.worker_process_shutdown.disconnect(_end_celery_child)
+        signals.worker_process_shutdown.connect(_end_celery_child, weak=False)
 
 
 # The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).
 weakref.finalize(_AtExit, int)
 atexit.register(_AtExit())
+_watch_celery_child()
+after_fork_in_child(_watch_celery_child)
 with suppress(RuntimeError):        # this module was imported while the process ends
     threading._register_atexit(_end_worker)     # type: ignore[attr-defined]

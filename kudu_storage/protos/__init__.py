@@ -8,7 +8,7 @@ May not touch: any file but its own package data. Thread-safe.
 """
 from __future__ import annotations
 
-import threading
+import _thread
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 __all__ = ["enum_name", "enum_number", "file_descriptor_set", "message_class", "missing_fields", "unknown_fields"]
 
 _DESCRIPTORS = "descriptors.binpb"
-_lock = threading.RLock()      # a signal handler or a finalizer may come here, too
+_lock = _thread.RLock()      # a signal handler or a finalizer may come here, too
 _loaded: DescriptorPool | None = None     # written once, under _lock
 _full_names: dict[str, str | None] = {}    # written with _loaded; None if two packages define the name
 _classes: dict[str, type[Message]] = {}

@@ -8,11 +8,11 @@ Q4  Rows come in any order, unless the ReadPoint lists the table as ordered. The
 """
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
+from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
@@ -54,7 +54,7 @@ class ReadPoint:
         self.timestamp = timestamp      # a hybrid time
         self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
         self.needs: dict[str, NeededRows] = {}      # by table ID; a table without an entry is needed whole
-        self.lock = threading.Lock()
+        self.lock = StepLock("the choice of a query's snapshot", held_long=True)
 
     def __reduce__(self) -> tuple[type[ReadPoint], tuple[int | None]]:
         return ReadPoint, (self.timestamp,)

@@ -2,11 +2,21 @@
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
-from kudu_storage.errors import WaitTimeout
+from kudu_storage._native.base.step_lock import Gate
+from kudu_storage.shared.waits import Peer, Watch
+
+
+class Sender(Peer, Protocol):
+    """What a call needs of its link."""
+
+    def receive_for(self, call: Call, timeout_s: float | None) -> None: ...
+
+    def hurry(self) -> None: ...
+
+    def withdraw(self, call: Call) -> None: ...
 
 
 class Call:
@@ -15,15 +25,18 @@ class Call:
     Attributes:
         queued_bytes: Of an append, what it counts towards the limit of the queue.
         announcement: The last one that an owner has sent for the request.
+        is_withdrawn: Its caller has given it up (link.L5).
     """
 
-    __slots__ = ("_value", "_wakers", "announcement", "error", "is_done", "queued_bytes", "request")
+    __slots__ = ("_link", "_value", "_wakers", "announcement", "error", "id", "is_done", "is_withdrawn", "name",
+                 "queued_bytes", "request")
 
-    def __init__(self, request: bytes, queued_bytes: int) -> None:
-        self.request = request
+    def __init__(self, link: Sender, request_id: int, name: str, request: bytes, queued_bytes: int = 0) -> None:
+        self._link = link
+        self.id, self.name, self.request = request_id, name, request
         self.queued_bytes = queued_bytes
         self.announcement = b""
-        self.is_done = False
+        self.is_done = self.is_withdrawn = False
         self.error: BaseException | None = None
         self._value: Any = None
         self._wakers: list[Callable[[], object]] = []
@@ -39,6 +52,12 @@ class Call:
         self._wakers = []
         self.finish(None, error)
 
+    def poll(self) -> bool:
+        """Return whether there is an outcome. Unlike `is_done`, this sees to it that one arrives soon."""
+        if not self.is_done:
+            self._link.hurry()
+        return self.is_done
+
     def result(self) -> Any:
         """Wait for the outcome, and return or raise it."""
         self.wait()
@@ -47,16 +66,28 @@ class Call:
         return self._value
 
     def wait(self, timeout: float | None = None) -> None:
-        """Wait until there is an outcome. Raises WaitTimeout."""
+        """Wait until there is an outcome. After WaitTimeout or an interrupt, the request goes on."""
         if self.is_done:
             return
-        gate = threading.Lock()
-        gate.acquire()
+        self._link.receive_for(self, timeout)
+        if self.is_done:
+            return
+        gate, watch = Gate(), Watch(self._link, self.name, timeout)
         self._wakers.append(gate.release)
-        if not self.is_done and not gate.acquire(timeout=-1 if timeout is None else max(timeout, 0)):
-            self._wakers.remove(gate.release)
-            raise WaitTimeout(f"the owner of the shared directory has not responded within {timeout} s",
-                              advice="wait again; the request may still succeed")
+        try:
+            while not self.is_done and not gate.wait(watch.slice_s()):
+                watch.check()
+        finally:
+            with contextlib.suppress(ValueError):
+                self._wakers.remove(gate.release)
+
+    def wait_or_withdraw(self, timeout: float | None = None) -> None:
+        """Like wait(), but give the request up if the wait is."""
+        try:
+            self.wait(timeout)
+        except BaseException:
+            self._link.withdraw(self)
+            raise
 
     async def settled(self) -> None:
         """Like wait(), in an event loop."""
@@ -70,12 +101,27 @@ class Call:
             with contextlib.suppress(RuntimeError):     # The loop is closed.
                 loop.call_soon_threadsafe(resume)
 
-        loop = asyncio.get_running_loop()
+        loop, watch = asyncio.get_running_loop(), Watch(self._link, self.name, None)
         woken: asyncio.Future[None] = loop.create_future()
         self._wakers.append(wake)
         try:
-            if not self.is_done:
-                await woken
+            while not self.poll():
+                timer = loop.call_later(watch.slice_s(), resume)
+                try:
+                    await woken
+                finally:
+                    timer.cancel()
+                if not self.is_done:
+                    woken = loop.create_future()
+                    watch.check()
         finally:
             with contextlib.suppress(ValueError):
                 self._wakers.remove(wake)
+
+    async def settled_or_withdrawn(self) -> None:
+        """Like wait_or_withdraw(), in an event loop."""
+        try:
+            await self.settled()
+        except BaseException:
+            self._link.withdraw(self)
+            raise

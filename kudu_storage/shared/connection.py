@@ -6,28 +6,33 @@ import contextlib
 import functools
 import os
 import socket
+import struct
 from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from kudu_storage.shared._sending import send_numbers, send_some, shut_down
-from kudu_storage.shared.messages import ANNOUNCEMENT, HEADER, NUMBERS, take_messages
-from kudu_storage.shared.threads import Socket, Threads
+from kudu_storage._native.base.step_lock import may_yield
+from kudu_storage.process.threads import sleep, start_thread
+from kudu_storage.shared._wire import receive_messages, send_numbers, send_some, shut_down
+from kudu_storage.shared.messages import ANNOUNCEMENT
+from kudu_storage.shared.sockets import Socket
 
 Announce = Callable[[int, int, int], object]
 
-_RECEIVE_BYTES: Final = 64 << 10
-_FULL_POLL_S: Final = 0.001
+_POLL_S: Final = 0.001
+_CREDENTIALS: Final = struct.Struct("=iII")
 _T = TypeVar("_T")
 
 
 class Connection:
     """A failure to send ends the connection, which its receiver notices. Only the receiver may call close()."""
 
-    def __init__(self, sock: Socket, threads: Threads) -> None:
+    def __init__(self, sock: Socket) -> None:
         self._socket = sock
-        self.threads = threads
         self._pid = os.getpid()
+        # The process at the other end, or 0 if it is in a container that this one cannot see into.
+        self.peer_pid: int = _CREDENTIALS.unpack(
+            sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))[0]
         self._received = bytearray()
         # It guards what follows. A finalizer may send while its thread holds it. No greenlet yields while it does.
         self._lock = _thread.RLock()
@@ -35,15 +40,16 @@ class Connection:
         self._is_sending = False            # A call of send() or the draining thread is taking from `_unsent`.
         self._is_closed = False
 
-    def receive(self) -> list[tuple[int, int, bytes]]:
-        """Wait for at least one message. Returns none once the connection has ended."""
-        # A greenlet goes on in a forked child, where it must not act for the parent.
-        with contextlib.suppress(OSError):
-            while (data := self._socket.recv(_RECEIVE_BYTES)) and os.getpid() == self._pid:
-                self._received += data
-                if messages := take_messages(self._received):
-                    return messages
-        return []
+    def receive(self, timeout_s: float | None = None) -> list[tuple[int, int, bytes]] | None:
+        """Wait for data, and return the messages that it completes. Returns None once the connection has ended."""
+        return receive_messages(self._socket.fileno(), self._received, timeout_s)
+
+    def receive_yielding(self, timeout_s: float) -> list[tuple[int, int, bytes]] | None:
+        """Like receive(), but a greenlet lets others run."""
+        if may_yield():
+            sleep(_POLL_S)
+            timeout_s = 0
+        return self.receive(timeout_s)
 
     def send(self, data: bytes) -> None:
         """Send messages. A thread sends what the socket does not take at once."""
@@ -59,7 +65,7 @@ class Connection:
                     sent = send_some(self._socket.fileno(), self._unsent[0])
                     if sent < len(self._unsent[0]):
                         self._unsent[0] = self._unsent[0][sent:]
-                        self.threads.start(self._drain)
+                        start_thread(self._drain)
                         return
                     self._unsent.popleft()
             except (OSError, RuntimeError, MemoryError):
@@ -72,20 +78,18 @@ class Connection:
         That function keeps the GIL. If the socket is full it raises, and `act` is called again. Raises OSError if the
         connection has ended.
         """
-        header = HEADER.pack(NUMBERS.size, request_id, ANNOUNCEMENT)
         while True:
             with self._lock, contextlib.suppress(BlockingIOError):
                 if self._is_closed:
                     raise BrokenPipeError("the guest's connection has ended")
                 if not self._is_sending:
-                    return act(functools.partial(send_numbers, self._socket.fileno(), header))
-            self.threads.sleep(_FULL_POLL_S)
+                    return act(functools.partial(send_numbers, self._socket.fileno(), ANNOUNCEMENT, request_id))
+            sleep(_POLL_S)
 
     def end(self) -> None:
         """Make both ends stop receiving, after the messages that they have already been sent."""
         with self._lock:
             if os.getpid() == self._pid:
-                # gevent's shutdown() would cancel a waiting receive(), and unread announcements would be lost.
                 shut_down(self._socket.fileno())
 
     def close(self) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import cast
+from typing import Any, cast
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
@@ -15,6 +15,7 @@ from kudu_storage.changes.rounds import Rounds
 from kudu_storage.errors import InvalidArgument, ViewOutdated
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
+from kudu_storage.shared.waits import limited
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import Scanner, ScanRequest
@@ -40,9 +41,10 @@ class _GuestScan(OpenScan):
     def __init__(self, rows: GuestRows, request: ScanRequest) -> None:
         self._rows, self._link = cast(TabletRows, rows), rows.link
         self._wanted = replace(request.wanted, predicates=list(request.wanted.predicates))
+        self._timeout = request.timeout
         self._known = 0, request.wanted.after
         self._handle: Handle | None = self._link.new_handle()       # A pass keeps it, so it may outlive close().
-        self.columns, self.schema, self.moment, self.op_index = self._link.call("open_scan", self._handle.id, request)
+        self.columns, self.schema, self.moment, self.op_index = self._call("open_scan", self._handle.id, request)
         self._again = request._replace(wanted=self._wanted, mode="snapshot", at=self.moment, resumed=None)
 
     @property
@@ -54,7 +56,7 @@ class _GuestScan(OpenScan):
 
     def count(self) -> int:
         handle = self._open_handle()
-        while (count := self._link.call("count_scan", handle.id)) is None:
+        while (count := self._call("count_scan", handle.id)) is None:
             self._open_again(handle)
         return int(count)
 
@@ -75,7 +77,7 @@ class _GuestScan(OpenScan):
         pass_handle = self._link.new_handle()
         returned_count, has_begun, has_ended = 0, False, False
         while not has_ended:
-            part = self._link.call("scan", handle.id, pass_handle.id, None if has_begun else wanted, returned_count)
+            part = self._call("scan", handle.id, pass_handle.id, None if has_begun else wanted, returned_count)
             has_begun = part is not None
             if part is None:
                 self._open_again(handle)
@@ -84,13 +86,17 @@ class _GuestScan(OpenScan):
             returned_count += sum(map(len, blocks))
             yield from blocks
 
+    def _call(self, name: str, *arguments: object) -> Any:
+        with limited(self._timeout):
+            return self._link.call(name, *arguments)
+
     def _open_handle(self) -> Handle:
         if self._handle is None:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
         return self._handle
 
     def _open_again(self, handle: Handle) -> None:
-        if self._link.call("open_scan", handle.id, self._again)[0] != self.columns:
+        if self._call("open_scan", handle.id, self._again)[0] != self.columns:
             raise ViewOutdated("the scan cannot continue, because both the tablet's owner and its schema have changed",
                                path=self._link.directory, advice="a new scanner()")
 
@@ -106,7 +112,8 @@ class GuestChangeStream(ChangeStream):
     def _step(self) -> None:
         # If the response is missed, the owner's stream has gone further than `_rounds`, and has to be dropped.
         handle, self._handle = self._handle or self._link.new_handle(), None
-        self._rounds = self._link.call("step_changes", handle.id, self._rounds, self._timeout_s)
+        with limited(self._timeout_s):
+            self._rounds = self._link.call("step_changes", handle.id, self._rounds, self._timeout_s)
         self._handle = handle
 
     def _release(self) -> None:

@@ -2,41 +2,43 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 from kudu_storage.errors import InternalError, KuduStorageError, LogClosed, TabletClosed, Unsupported
+from kudu_storage.process.threads import start_thread
+from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Connection
-from kudu_storage.shared.messages import (
-    ANNOUNCEMENT,
-    ERROR,
-    NUMBERS,
-    PROTOCOL_VERSION,
-    RESULT,
-    decode,
-    encode,
-    message,
-)
+from kudu_storage.shared.messages import ANNOUNCEMENT, ERROR, NUMBERS, PROTOCOL_VERSION, RESULT, decode, encode
 from kudu_storage.shared.service import Arguments, Aside, Later, Request, Service
 
 
-class GuestServer:
-    """A guest's first request says what it opens. `attach` is Owner.attach(), and `service` is what it returned."""
+class Host(Protocol):
+    """The methods of Owner that serve a guest's first request."""
 
-    def __init__(self, connection: Connection, attach: Callable[[str, Arguments], tuple[Service, Arguments]]) -> None:
+    def attach(self, kind: str, arguments: Arguments) -> tuple[Service, Arguments]: ...
+
+    def status(self) -> dict[str, dict[str, Any]]: ...
+
+
+class GuestServer:
+    """A guest's first request says what it opens, which then is `service`, or asks for the owner's status."""
+
+    def __init__(self, connection: Connection, owner: Host) -> None:
         self.connection = connection
         self.service: Service | None = None
         self.is_own = False     # The guest is the link that holds the ownership.
-        self.in_flight: set[int] = set()
-        self._attach = attach
+        self.in_flight: dict[int, Request] = {}
+        self._owner = owner
+        self._withdrawn_ahead: int | None = None        # a request that is about to be sent again
         self._held: dict[int, Any] = {}
+        self._overtaken_ids: set[int] = set()
         self._has_ended = False
 
     def serve(self) -> None:
         """Serve requests until the connection ends."""
         announcement = None
         try:
-            while not self._has_ended and (messages := self.connection.receive()):
+            while not self._has_ended and (messages := self.connection.receive()) is not None:
                 waiting: list[tuple[int, Later]] = []
                 for kind, request_id, body in messages:
                     if kind == ANNOUNCEMENT:
@@ -44,11 +46,16 @@ class GuestServer:
                     elif self.service is not None and self.service.has_failed:
                         self.end()
                     elif not self._has_ended:
-                        self.in_flight.add(request_id)
-                        self._start(Request(request_id, self.connection, self._held, announcement), body, waiting)
+                        request = self.in_flight[request_id] = Request(
+                            request_id, self.connection, self._held, self._overtaken_ids, announcement,
+                            request_id == self._withdrawn_ahead)
+                        self._start(request, body, waiting)
                         announcement = None
-                self._finish(waiting)
+                if waiting:
+                    self._finish(waiting)
         finally:
+            for request in self.in_flight.copy().values():
+                request.is_withdrawn = True
             if self.service is not None:
                 self.service.connections.discard(self.connection)
             self.connection.close()
@@ -68,26 +75,34 @@ class GuestServer:
         try:
             name, arguments = decode(body)
             if self.service is None:
-                result = self._greet(*arguments)
+                result = self._owner.status() if name == "status" else self._greet(*arguments)
+            elif name == "withdraw":
+                result = self._withdraw(*arguments)
             else:
                 result = getattr(self.service, f"serve_{name}")(request, *arguments)
             if type(result) is Aside:
-                self.connection.threads.start(lambda: self._finish([(request.id, result)]))
-                return
+                start_thread(lambda: self._finish([(request.id, result)]))
+            elif type(result) is Later:
+                waiting.append((request.id, result))
+            else:
+                self.connection.send(message(RESULT, request.id, encode(result)))
+                self.in_flight.pop(request.id, None)
         except Exception as error:
             self._fail(request.id, error)
-            return
-        if type(result) is Later:
-            waiting.append((request.id, result))
-        else:
-            self._finish([(request.id, Later(lambda: result))])
+
+    def _withdraw(self, request_id: int, is_ahead: bool) -> bool:
+        if is_ahead:
+            self._withdrawn_ahead = request_id
+        elif (request := self.in_flight.get(request_id)) is not None:
+            request.is_withdrawn = True
+        return True
 
     def _greet(self, version: int, *greeting: Any) -> Arguments:
         if version != PROTOCOL_VERSION:
             raise Unsupported("another process shares the directory with an incompatible release of kudu-storage",
                               advice="stop the processes of the other release first")
         kind, arguments, self.is_own = greeting
-        self.service, pinned = self._attach(kind, arguments)
+        self.service, pinned = self._owner.attach(kind, arguments)
         self.service.welcome(self.connection)
         return pinned
 
@@ -100,14 +115,15 @@ class GuestServer:
                 self._fail(request_id, error)
         if responses:
             self.connection.send(b"".join(responses))
-        self.in_flight.difference_update(request_id for request_id, _ in waiting)
+        for request_id, _ in waiting:
+            self.in_flight.pop(request_id, None)
 
     def _fail(self, request_id: int, error: Exception) -> None:
         """Respond with an error. If it is the owner's and not the request's, the guest has to connect again."""
         is_leaving = isinstance(error, LogClosed | TabletClosed)
         if not is_leaving:
             self.connection.send(message(ERROR, request_id, _encoded(error)))
-        self.in_flight.discard(request_id)
+        self.in_flight.pop(request_id, None)
         if is_leaving or self.service is None or self.service.has_failed:
             self.end()
 

@@ -2,15 +2,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.guest_rows import GuestRows
+from kudu_storage.shared.waits import limited
 from kudu_storage.table.conditions import Condition
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.scans.open_scan import Wanted
-
-_RESPONSE_S: Final = 1.0        # for the owner to say that a timeout has expired
 
 
 class GuestStaging:
@@ -24,10 +23,9 @@ class GuestStaging:
         self._handle = rows.link.new_handle()
 
     def begin(self, timeout: float | None) -> Schema:
-        call = self._link.submit("begin", self._handle.id, timeout)
-        call.wait(None if timeout is None else timeout + _RESPONSE_S)
-        known = self._rows.description
-        self._schema = (known if call.result() == known.version else self._rows.describe()).schema
+        with limited(timeout):
+            version, known = self._link.call("begin", self._handle.id, timeout), self._rows.description
+            self._schema = (known if version == known.version else self._rows.describe()).schema
         return self._schema
 
     def stage(self, kind: int, values: Sequence[Any], condition: Condition | None) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.errors import LogBackpressure, NoSpace, RowInvalid, SchemaMismatch, TabletClosed
+from kudu_storage.errors import LogBackpressure, NoSpace, RequestWithdrawn, RowInvalid, SchemaMismatch, TabletClosed
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.guest_rows import GuestRows
@@ -38,9 +38,13 @@ class GuestOperation:
 
     @property
     def settled(self) -> bool:
-        return self.call.is_done
+        return self.call.poll()
 
     acknowledged = settled
+
+    @property
+    def error(self) -> BaseException | None:
+        return self.call.error
 
     @property
     def is_lost(self) -> bool:
@@ -48,14 +52,14 @@ class GuestOperation:
         error = self.call.error
         if error is None or isinstance(error, SchemaMismatch | TabletClosed):
             return False
-        return isinstance(error, NoSpace) or not self.call.announcement
+        return isinstance(error, NoSpace | RequestWithdrawn) or not self.call.announcement
 
     def wait(self, timeout: float | None = None) -> None:
         require_no_transaction(self._tablet_id)
-        self.call.wait(timeout)
+        self.call.wait_or_withdraw(timeout)
 
     def __await__(self) -> Generator[Any, None, None]:
-        return self.call.settled().__await__()
+        return self.call.settled_or_withdrawn().__await__()
 
 
 class GuestLeader:

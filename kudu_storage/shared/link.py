@@ -4,43 +4,33 @@ L1  Requests reach an owner in the order in which they were submitted. When the 
     are sent to the next one in that order, each with the last announcement that was received for it.
 L2  An owner puts a request's announcement into the socket before the request has any effect, and all that it sent is
     read before the link connects again. So a request without an announcement can be repeated.
-L3  `local` is set only while no append is in flight, so that appends to it do not overtake earlier ones.
+L3  `local` is set only while no append and no withdrawn request is in flight, so that calls to it overtake neither.
 L4  If no owner can be found or elected, the waiting requests fail, and the next request tries again.
+L5  A request that its caller has given up is withdrawn. The owner reads the withdrawal before any later request, and
+    from then on does not begin the withdrawn one. A later owner only looks up what was announced for it.
 """
 from __future__ import annotations
 
+import _thread
 import itertools
-import logging
 import os
-import threading
-import time
 from typing import Any, Final, Generic, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
-from kudu_storage.common.backoff import doubled_s
-from kudu_storage.errors import DiskError, KuduStorageError, OutcomeUnknown
-from kudu_storage.shared import sockets
+from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn
+from kudu_storage.process.deferred_logging import get_logger
+from kudu_storage.process.threads import start_thread
+from kudu_storage.shared._wire import message
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection
-from kudu_storage.shared.messages import (
-    ANNOUNCEMENT,
-    DESCRIPTION,
-    ERROR,
-    FAILURE,
-    PROTOCOL_VERSION,
-    REQUEST,
-    RESULT,
-    decode,
-    encode,
-    message,
-)
-from kudu_storage.shared.owner import Owner
+from kudu_storage.shared.election import Election
+from kudu_storage.shared.messages import ANNOUNCEMENT, DESCRIPTION, FAILURE, REQUEST, RESULT, decode, encode
+from kudu_storage.shared.receiver import Receiver
 from kudu_storage.shared.service import Arguments, Service
-from kudu_storage.shared.threads import PROGRAM_THREADS
+from kudu_storage.shared.status import owner_text, transaction_text
+from kudu_storage.shared.waits import Watch
 
-_log = logging.getLogger(__name__)
-_POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
-_POLL_MAX_S: Final = 0.05
+_log = get_logger(__name__)
 _PATIENCE_S: Final = 1.0            # for another process to take over, if this one cannot open the files
 _S = TypeVar("_S", bound=Service)
 
@@ -52,6 +42,7 @@ class Link(Generic[_S]):
         local: The service, while this process owns it.
         queued_bytes: The size of the appends that have no response yet.
         description: The newest one that an owner has sent of a tablet.
+        heard_count: The number of messages that were received.
     """
 
     def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
@@ -60,36 +51,47 @@ class Link(Generic[_S]):
         self.local: _S | None = None
         self.queued_bytes = 0
         self.description: tuple[Any, ...] | None = None
+        self.heard_count = 0
         self.is_closed = False
         self.is_inherited = False
-        self._service_type, self._arguments, self._closed_error = service_type, arguments, closed_error
+        self._closed_error = closed_error
+        self._election = Election(directory, service_type, arguments, self._receive, self.reconsider)
         self._ids = itertools.count(1)
-        self._lock = threading.RLock()      # Guards the attributes above, and the next six.
+        self._lock = _thread.RLock()        # Guards the attributes above, and those that follow.
         self._calls: dict[int, Call] = {}
+        self._withdrawn_count = 0           # of those
         self._unreported: BaseException | None = None       # of the first append that failed, until it is raised
         self._standing: dict[int, bytes] = {}
         self._connection: Connection | None = None
+        self._receiver: Receiver | None = None
         self._has_thread = False
         self._accepts_appends = True
-        self._electing: threading.Lock | None = None    # Guards the next two. See _election_lock().
-        self._owner: Owner | None = None
-        self._service: _S | None = None
+        self._is_cut_off = False            # No owner was found, and that has been logged.
+        self._probe: Call | None = None     # the last request for the owner's status
+
+    @property
+    def arguments(self) -> Arguments:
+        """With which another process opens the same log or tablet."""
+        return self._election.arguments
 
     def for_child(self) -> Link[_S]:
         """Return a link that takes this one's place in a forked child, and connects at its first request."""
-        link = Link(self.directory, self._service_type, self._arguments, self._closed_error)
+        link = Link(self.directory, self._election.service_type, self.arguments, self._closed_error)
         link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
-        self._lock = threading.RLock()
+        self._lock, self._connection, self._receiver = _thread.RLock(), None, None
         for call in self._calls.values():
             call.fail_in_child(self.closed_error())
+        self._calls.clear()
         return link
 
-    def open(self) -> None:
+    def open(self, timeout_s: float | None) -> None:
         """Find or become the owner, in the calling thread. Raises what opening the log or tablet raises."""
-        connection = self._connect(may_be_local=True)
-        if connection is not None:
+        connection = self._election.connect(Watch(self, "open", timeout_s).check, may_be_local=True)
+        if connection is None:
+            self.local = self._election.service
+        else:
             self._has_thread = True
-            PROGRAM_THREADS.start(lambda: self._run(connection))
+            start_thread(lambda: self._run(connection))
 
     def close(self, left_by: str | None = None) -> None:
         """Fail the waiting requests. If this process is the owner, close the service and raise its errors."""
@@ -101,42 +103,73 @@ class Link(Generic[_S]):
                 if self._connection is not None:
                     self._connection.end()
             self._fail_calls(self.closed_error())
-            with self._election_lock():
-                self._resign(left_by)
+            self._election.close(left_by)
 
     def closed_error(self) -> KuduStorageError:
         if self.is_inherited:
             return self._closed_error("this object was created before a fork, and belongs to the parent process",
                                       path=self.directory, advice="create it again in this process")
-        return self._closed_error(f"the {self._service_type.kind} is closed", path=self.directory)
+        return self._closed_error(f"the {self._election.service_type.kind} is closed", path=self.directory)
 
     # -- requests ------------------------------------------------------------------------------------------------------
     def submit(self, name: str, *arguments: object) -> Call:
         """Send a request without waiting."""
-        request_id = next(self._ids)
-        call = Call(message(REQUEST, request_id, encode((name, arguments))), 0)
+        call = self._new_call(name, arguments)
         with uninterrupted, self._lock:
-            self._send(request_id, call)
+            self._send(call)
         return call
+
+    def call(self, name: str, *arguments: object, timeout: float | None = None) -> Any:
+        """Return or raise a request's outcome. It is withdrawn after a timeout or an interrupt."""
+        call = self._new_call(name, arguments)
+        try:
+            with uninterrupted:
+                with self._lock:
+                    self._send(call)
+                self.receive_for(call, timeout)
+            if not call.is_done:
+                call.wait(timeout)
+        except BaseException:
+            self.withdraw(call)
+            raise
+        return call.result()
+
+    def withdraw(self, call: Call) -> None:
+        """Give a request up (L5). Its outcome is RequestWithdrawn, unless it has begun."""
+        with uninterrupted, self._lock:
+            if call.is_withdrawn or call.id not in self._calls:
+                return
+            call.is_withdrawn, self.local = True, None
+            self._withdrawn_count += 1
+            if self._connection is not None:
+                self._connection.send(_notice("withdraw", call.id, False))
+                self.hurry()
+            elif not call.announcement:
+                self._finish(call, None, _withdrawn())
 
     def submit_append(self, name: str, argument: object, size_bytes: int) -> Call | None:
         """Like submit(), but count the request in `queued_bytes`. Returns None if it has to go to `local` (L3)."""
-        request_id = next(self._ids)
-        call = Call(message(REQUEST, request_id, encode((name, (argument,)))), size_bytes)
+        call = self._new_call(name, (argument,), size_bytes)
         with uninterrupted, self._lock:
             if self.local is not None:
                 return None
             if not self._accepts_appends:
                 raise self.closed_error()
-            self._send(request_id, call)
+            self._send(call)
         return call
 
     def finish_appends(self) -> None:
         """Wait for the appends in flight, before close(). Later ones are refused, or the wait might never end."""
         with self._lock:
             self._accepts_appends = False
-        while (oldest := self.oldest_append()) is not None:
-            oldest.wait()
+        self.wait_for_appends()
+
+    def wait_for_appends(self) -> None:
+        """Wait for the appends that are in flight now."""
+        with self._lock:
+            appends = [call for call in self._calls.values() if call.queued_bytes]
+        for call in reversed(appends):
+            call.wait()
 
     def oldest_append(self) -> Call | None:
         with self._lock:
@@ -148,12 +181,16 @@ class Link(Generic[_S]):
         if error is not None:
             raise error
 
+    def log_loss(self) -> None:
+        """Like raise_unreported(), for callers that cannot raise."""
+        try:
+            self.raise_unreported()
+        except Exception as error:
+            _log.warning("an entry that was appended may not be in the log: %s", error)
+
     def note_reported(self, call: Call) -> None:
         if self._unreported is call.error:
             self._unreported = None
-
-    def call(self, name: str, *arguments: object) -> Any:
-        return self.submit(name, *arguments).result()
 
     def new_handle(self) -> Handle:
         return Handle(self, next(self._ids))
@@ -161,7 +198,7 @@ class Link(Generic[_S]):
     def keep(self, handle: Handle, name: str, *arguments: object) -> Any:
         """Like call(), and repeat the request for each later owner until the handle is released."""
         result = self.call(name, handle.id, *arguments)
-        self._standing[handle.id] = message(REQUEST, 0, encode((name, (handle.id, *arguments))))
+        self._standing[handle.id] = _notice(name, handle.id, *arguments)
         return result
 
     def release(self, handle_id: int) -> None:
@@ -169,56 +206,94 @@ class Link(Generic[_S]):
         self._standing.pop(handle_id, None)
         if not self.is_closed and (connection := self._connection) is not None:
             with uninterrupted:
-                connection.send(message(REQUEST, 0, encode(("release", (handle_id,)))))
+                connection.send(_notice("release", handle_id))
 
-    def _send(self, request_id: int, call: Call) -> None:
+    def _new_call(self, name: str, arguments: tuple[object, ...], queued_bytes: int = 0) -> Call:
+        request_id = next(self._ids)
+        return Call(self, request_id, name, message(REQUEST, request_id, encode((name, arguments))), queued_bytes)
+
+    def _send(self, call: Call) -> None:
         if self.is_closed:
             raise self.closed_error()
         if not self._has_thread:
-            PROGRAM_THREADS.start(lambda: self._run(None))
+            start_thread(lambda: self._run(None))
             self._has_thread = True
-        self._calls[request_id] = call
+        self._calls[call.id] = call
         self.queued_bytes += call.queued_bytes
         if self._connection is not None:
             self._connection.send(call.request)
+            if len(self._calls) > 1:
+                self.hurry()
 
-    # -- the thread that receives --------------------------------------------------------------------------------------
+    # -- waiting -------------------------------------------------------------------------------------------------------
+    def receive_for(self, call: Call, timeout_s: float | None) -> None:
+        if (receiver := self._receiver) is not None:
+            receiver.receive_for(call, timeout_s)
+
+    def hurry(self) -> None:
+        if (receiver := self._receiver) is not None:
+            receiver.hurry()
+
+    def probe(self) -> None:
+        with uninterrupted, self._lock:
+            if self._connection is not None and not self.is_closed and (self._probe is None or self._probe.is_done):
+                self._probe = self.submit("status")
+
+    def obstacle(self, *, is_silent: bool) -> str | None:
+        if is_silent:
+            return owner_text(self.directory)
+        probe = self._probe
+        return transaction_text(probe.result()) if probe and probe.is_done and probe.error is None else None
+
+    # -- responses -----------------------------------------------------------------------------------------------------
     def _run(self, connection: Connection | None) -> None:
         patience_s = 0.0
         try:
             while True:
-                connection = connection or self._connect(may_be_local=False, patience_s=patience_s)
-                patience_s = _PATIENCE_S
+                connection = connection or self._election.connect(self._require_open, may_be_local=False,
+                                                                  patience_s=patience_s)
+                patience_s, self._is_cut_off = _PATIENCE_S, False
                 assert connection is not None
                 try:
-                    self._resend(connection)
-                    while messages := connection.receive():
-                        for received in messages:
-                            self._receive(*received)
+                    self._resend(connection).run()
                 finally:
-                    self._connection = None
+                    with self._lock:
+                        self._connection = self._receiver = None
                     connection.close()
                     connection = None
         except Exception as error:      # L4
             if not self.is_closed:
-                _log.warning("cannot reach or become the owner of a shared directory: %s", error)
+                if not self._is_cut_off:        # A handler that writes to this log would cause the next warning.
+                    _log.warning("cannot reach or become the owner of a shared directory: %s", error)
+                self._is_cut_off = True
                 self._fail_calls(error)
 
-    def _resend(self, connection: Connection) -> None:
+    def _require_open(self) -> None:
+        if self.is_closed:
+            raise self.closed_error()
+
+    def _resend(self, connection: Connection) -> Receiver:
         with self._lock:
-            if self.is_closed:
-                raise self.closed_error()
+            self._require_open()
+            for call in [call for call in self._calls.values() if call.is_withdrawn and not call.announcement]:
+                self._finish(call, None, _withdrawn())
             messages = list(self._standing.values())
-            for request_id, call in self._calls.items():
+            if announced := {call.id: call.announcement for call in self._calls.values()
+                             if call.queued_bytes and call.announcement}:
+                messages.append(_notice("expect_appends", announced))
+            for call in self._calls.values():
+                if call.is_withdrawn:
+                    messages.append(_notice("withdraw", call.id, True))
                 if call.announcement:
-                    messages.append(message(ANNOUNCEMENT, request_id, call.announcement))
+                    messages.append(message(ANNOUNCEMENT, call.id, call.announcement))
                 messages.append(call.request)
             connection.send(b"".join(messages))
-            self._connection = connection
-            if not self.queued_bytes:
-                self.local = self._service
+            self._connection, self._receiver = connection, Receiver(connection, self._receive, self._calls)
+            self._use_local()
+            return self._receiver
 
     def _receive(self, kind: int, request_id: int, body: bytes) -> None:
+        self.heard_count += 1
         if kind == ANNOUNCEMENT:
             if (call := self._calls.get(request_id)) is not None:
                 call.announcement = body
@@ -229,117 +304,53 @@ class Link(Generic[_S]):
                 self.description = value
             elif kind == FAILURE:
                 self._unreported = self._unreported or error
-            if (call := self._calls.pop(request_id, None)) is None:
-                return
-            self.queued_bytes -= call.queued_bytes
-            if call.queued_bytes:
-                self._unreported = self._unreported or error
-            if not self.queued_bytes and not self.is_closed:
-                self.local = self._service
+            if (call := self._calls.get(request_id)) is not None:
+                self._finish(call, value, error)
+
+    def _finish(self, call: Call, value: Any, error: BaseException | None) -> None:
+        del self._calls[call.id]
+        self.queued_bytes -= call.queued_bytes
+        self._withdrawn_count -= call.is_withdrawn
+        if call.queued_bytes:
+            self._unreported = self._unreported or error
+        if self._connection is not None:
+            self._use_local()
         call.finish(value, error)
+
+    def _use_local(self) -> None:
+        if not (self.queued_bytes or self._withdrawn_count or self.is_closed):      # L3
+            self.local = self._election.service
 
     def _fail_calls(self, error: Exception) -> None:
         unknown = OutcomeUnknown(f"the outcome of a write cannot be looked up: {error}",
                                  advice="check whether it took effect")
         with self._lock:
-            calls, self._calls, self.queued_bytes, self._has_thread = self._calls, {}, 0, False
+            calls = list(self._calls.values())
+            self._calls.clear()
+            self.queued_bytes, self._withdrawn_count, self._has_thread = 0, 0, False
             # When the link is closed, the announcement of a living owner may still be on its way.
             failures = [(call, unknown if call.announcement or (self.is_closed and call.queued_bytes) else error)
-                        for call in calls.values()]
+                        for call in calls]
             self._unreported = self._unreported or next((own for call, own in failures if call.queued_bytes), None)
         for call, own in failures:
             call.finish(None, own)
 
-    # -- finding the owner ---------------------------------------------------------------------------------------------
     def reconsider(self, service: _S) -> None:
         """Stop using a local service that has failed. The next request opens it again."""
         with self._lock:
-            if self._service is service:
-                self.local = self._service = None
+            if self._election.service is service:
+                self.local = self._election.service = None
                 if service.log._writer.is_poisoned:     # The tokens of this process may have failed unnoticed.
                     self._unreported = self._unreported or service.log._writer.poisoned()
 
-    def _connect(self, *, may_be_local: bool, patience_s: float = 0) -> Connection | None:
-        """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner."""
-        pause_s, until = _POLL_FIRST_S, time.monotonic() + patience_s
-        while not self.is_closed:
-            try:
-                if self._owner is not None:
-                    self._elect()
-                if (connection := self._greet()) is not None:
-                    return connection
-                if self._elect() and may_be_local:
-                    self.local = self._service
-                    return None
-            except KuduStorageError:
-                if time.monotonic() >= until:
-                    raise
-            except OSError as error:
-                if time.monotonic() >= until:
-                    raise DiskError(f"cannot share the directory: {error.strerror}", path=self.directory) from error
-            time.sleep(pause_s)
-            pause_s = doubled_s(pause_s, _POLL_MAX_S)
-        raise self.closed_error()
 
-    def _greet(self) -> Connection | None:
-        if (sock := sockets.connect(self.directory)) is None:
-            return None
-        connection = Connection(sock, PROGRAM_THREADS)
-        try:
-            greeting = PROTOCOL_VERSION, self._service_type.kind, self._arguments, self._owner is not None
-            connection.send(message(REQUEST, 0, encode(("greet", greeting))))
-            while messages := connection.receive():
-                for kind, request_id, body in messages:
-                    if kind not in (RESULT, ERROR):     # One of these may also follow the response.
-                        self._receive(kind, request_id, body)
-                for kind, _, body in messages:
-                    if kind == RESULT:
-                        self._arguments = decode(body)
-                        return connection
-                    if kind == ERROR:
-                        raise decode(body)
-        except BaseException:
-            connection.close()
-            raise
-        connection.close()
-        return None
+def _notice(name: str, *arguments: object) -> bytes:
+    """Return a request whose response nothing waits for."""
+    return message(REQUEST, 0, encode((name, arguments)))
 
-    def _elect(self) -> bool:
-        """Become or remain the owner, with an open service, if no other process is. Returns whether it is the owner."""
-        with self._election_lock():
-            if self.is_closed:
-                return False
-            if self._owner is not None and not self._owner.is_current:
-                self._resign_quietly()
-            self._owner = self._owner or Owner.elect(self.directory, self._service_type)
-            if self._service is not None and self._service.has_failed:
-                self.reconsider(self._service)
-            if self._owner is not None and self._service is None:
-                try:
-                    service, self._arguments = self._owner.attach(self._service_type.kind, self._arguments)
-                    assert isinstance(service, self._service_type)
-                    self._service = service
-                    self._owner.listen()
-                except BaseException:
-                    self._resign_quietly()
-                    raise
-            return self._owner is not None
 
-    def _election_lock(self) -> threading.Lock:
-        """The lock is made at its first use, because a forked worker may patch `threading` after the link was made."""
-        with self._lock:
-            self._electing = self._electing or threading.Lock()
-            return self._electing
-
-    def _resign(self, left_by: str | None) -> None:
-        owner, service = self._owner, self._service
-        self.local = self._owner = self._service = None
-        if owner is not None and not self.is_inherited:
-            owner.close(service, left_by)
-
-    def _resign_quietly(self) -> None:
-        self._service = None
-        self._resign(None)
+def _withdrawn() -> RequestWithdrawn:
+    return RequestWithdrawn("the request was withdrawn before an owner began it")
 
 
 def _outcome_of(kind: int, body: bytes) -> tuple[Any, BaseException | None]:

@@ -3,8 +3,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import logging
 import operator
+import os
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Final, cast
@@ -20,24 +20,26 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, LogBackpressu
 from kudu_storage.shared import log_service
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.link import Handle, Link
-from kudu_storage.shared.log_reading import GuestFollower, read_entries
+from kudu_storage.shared.log_reading import GuestFollower, SharedConsumer, read_entries
 from kudu_storage.shared.log_service import LogService
 from kudu_storage.shared.membership import Membership
 from kudu_storage.shared.service import Arguments
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.consumer import Consumer
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import LogOptions
 from kudu_storage.wal.tail_reader import LogFollower
 
-_log = logging.getLogger(__name__)
 _ENTRY_OVERHEAD_BYTES: Final = 32       # about what the log stores beside a payload
 
 
-def open_shared(directory: str, options: LogOptions, arguments: Arguments) -> SharedLog:
+def open_shared(directory: str, options: LogOptions, arguments: Arguments, timeout_s: float | None,
+                real_directory: str | None = None) -> SharedLog:
     """`arguments` are those of Log.open() for the owner, and `options` is their parsed form."""
-    membership = Membership(Link(directory, LogService, arguments, LogClosed))
-    log = SharedLog(membership, directory, options)
+    membership = Membership(Link(real_directory or os.path.realpath(directory), LogService, arguments, LogClosed),
+                            timeout_s)
+    log = SharedLog(membership, directory, membership.link.directory, options)
     log._finalizer = membership.close_when_dropped(log, functools.partial(_close_quietly, membership))
     return log
 
@@ -72,7 +74,7 @@ class GuestAppend:
 
     @property
     def done(self) -> bool:
-        return self._call.is_done and bool(self._outcome())
+        return self._call.poll() and bool(self._outcome())
 
     def wait(self, timeout: float | None = None) -> GuestAppend:
         if timeout is not None:
@@ -99,11 +101,18 @@ class GuestAppend:
 class SharedLog(Log):
     """A log that any number of processes have open. It has the methods of `Log`, and can be used after a fork."""
 
-    def __init__(self, membership: Membership[Any], directory: str, options: LogOptions) -> None:
+    def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
         self._membership: Membership[LogService] = membership
-        self._path = directory
+        self._given_path, self._path = directory, real_directory       # A link in the first may be removed.
         self._options = options
         self._waits_for_room = options.waits_for_room
+
+    @property
+    def path(self) -> str:
+        return self._given_path
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return open_shared, (self.path, self._options, self._membership.arguments_to_pickle(), None, self._path)
 
     @property
     def _link(self) -> Link[LogService]:
@@ -128,7 +137,7 @@ class SharedLog(Log):
         _close(self._link, left_by)
 
     def _note_exception(self) -> None:
-        _log_loss(self._link)
+        self._link.log_loss()
         if (service := self._membership.local) is not None:
             service.log._note_exception()
 
@@ -191,7 +200,9 @@ class SharedLog(Log):
             return service.log.append_entries(batch, replace=replace)
         if not isinstance(batch, bytes):
             raise WrongType(f"a serialized batch must be bytes, not {type(batch).__name__}")
-        return cast(Append, GuestAppend(self._link.submit("append_entries", batch, bool(replace)), self).wait())
+        call = self._link.submit("append_entries", batch, bool(replace))
+        call.wait_or_withdraw()
+        return cast(Append, GuestAppend(call, self).wait())
 
     def flush(self, timeout: float | None = None) -> None:
         link = self._link
@@ -200,7 +211,7 @@ class SharedLog(Log):
             link.raise_unreported()
             return
         call = link.submit("flush")
-        call.wait(seconds_of(timeout))
+        call.wait_or_withdraw(seconds_of(timeout))
         link.raise_unreported()
         call.result()
 
@@ -209,9 +220,7 @@ class SharedLog(Log):
             service.beside_truncations(lambda: service.log.flush_archive(timeout))
             return
         timeout_s = seconds_of(timeout)
-        call = self._link.submit("flush_archive", timeout_s)
-        call.wait(timeout_s)
-        call.result()
+        self._link.call("flush_archive", timeout_s, timeout=timeout_s)
 
     def sync(self) -> None:
         self._forward("sync")
@@ -243,6 +252,9 @@ class SharedLog(Log):
             return service.log._tail_after(index, timestamp, timeout)
         return cast(LogFollower, GuestFollower(self, index + 1, timeout, (index, timestamp)))
 
+    def consumer(self, name: str, *, from_index: int | None = None, timeout: float | None = None) -> Consumer:
+        return SharedConsumer(self, name, from_index, timeout)
+
     # -- the rest ------------------------------------------------------------------------------------------------------
     def anchor(self, index: int, owner: str) -> Anchor:
         if (service := self._membership.local) is not None:
@@ -251,6 +263,9 @@ class SharedLog(Log):
         handle = self._link.new_handle()
         self._link.keep(handle, "anchor", index, owner)
         return Anchor(cast(AnchorRegistry, _GuestAnchor(handle)), handle.id, index, owner, "reader", time.time())
+
+    def stats(self) -> dict[str, Any]:
+        return {**self._forward("stats"), "path": self.path, "sharing": self._membership.status()}
 
     def refresh(self) -> None:
         self._require_open()
@@ -274,7 +289,7 @@ class SharedLog(Log):
 
     def __repr__(self) -> str:
         role = "closed" if self._closed else "shared" if self._link.local is None else "shared, owned by this process"
-        return f"<Log {self._path!r} {role}, {self._options.durability_text}>"
+        return f"<Log {self.path!r} {role}, {self._options.durability_text}>"
 
 
 class _GuestAnchor:
@@ -328,16 +343,9 @@ def _close(link: Link[Any], left_by: str | None) -> None:
         link.finish_appends()
     finally:
         if left_by is not None:
-            _log_loss(link)
+            link.log_loss()
         link.close(left_by)
     link.raise_unreported()
-
-
-def _log_loss(link: Link[Any]) -> None:
-    try:
-        link.raise_unreported()
-    except Exception as error:
-        _log.warning("an entry that was appended may not be in the log: %s", error)
 
 
 def _close_quietly(membership: Membership[Any]) -> None:

@@ -12,7 +12,9 @@ from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.shared.call import Call
+from kudu_storage.shared.waits import limited
 from kudu_storage.wal.abandoned import waiting_thread
+from kudu_storage.wal.consumer import Consumer, Follower
 
 if TYPE_CHECKING:
     from kudu_storage.shared.log import SharedLog
@@ -34,6 +36,18 @@ def read_entries(log: SharedLog, from_index: int | None, max_bytes: int | None) 
 
     _, end, first_part = log._link.call("read", from_index, None, None, max_bytes, 0)
     return parts(first_part, math.inf if max_bytes is None else max_bytes)
+
+
+class SharedConsumer(Consumer):
+    """Its timeout also covers the requests for its position."""
+
+    def __init__(self, log: SharedLog, name: str, from_index: int | None, timeout: float | None) -> None:
+        with limited(seconds_of(timeout)):
+            super().__init__(log, name, from_index, timeout)
+
+    def _follow(self) -> Follower | None:
+        with limited(self._timeout):
+            return super()._follow()
 
 
 class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
@@ -63,7 +77,7 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     def __next__(self) -> Entry:
         if not self._part:
-            with waiting_thread(for_ever=self._timeout is None) as thread:
+            with waiting_thread(for_ever=self._timeout is None) as thread, limited(self._timeout):
                 for call in self._requests():
                     call.wait()
                     if thread.is_abandoned():
@@ -81,8 +95,10 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
         try:
             if self._pacer.is_due():
                 await self._pacer.pause()
-            for call in () if self._part else self._requests():
-                await call.settled()
+            if not self._part:
+                with limited(self._timeout):
+                    for call in self._requests():
+                        await call.settled()
         finally:
             self._is_awaited = False
         if not self._part:

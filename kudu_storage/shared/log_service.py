@@ -2,14 +2,11 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import secrets
-import weakref
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.errors import (
@@ -17,6 +14,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     LogBackpressure,
     LogClosed,
+    NoSpace,
     NotYetWritten,
     OutcomeUnknown,
     WaitTimeout,
@@ -24,9 +22,8 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.server_keys import not_encrypted
 from kudu_storage.fs.ownership import check_owner_of
+from kudu_storage.shared.messages import NUMBERS
 from kudu_storage.shared.service import Arguments, Aside, Later, Request, Service
-from kudu_storage.shared.threads import SYSTEM_THREADS
-from kudu_storage.wal.auto_gc import run_auto_gc
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import unlock_log
 from kudu_storage.wal.missing_log import LOCK_NAME
@@ -35,7 +32,7 @@ from kudu_storage.wal.missing_log import LOCK_NAME
 PROPERTIES: Final = ("durable", "first_index", "last", "may_have_lost_tail", "term")
 QUICK_METHODS: Final = ("_consumer_position", "bytes_from", "consumers", "gc_plan", "get", "segments", "stats")
 SLOW_METHODS: Final = ("_commit_consumer", "gc", "set_schema", "sync")
-UNREPEATABLE_METHODS: Final = ("drop_consumer", "truncate_after")
+UNREPEATABLE_METHODS: Final = ("drop_consumer", "reset_consumer", "truncate_after")
 
 _PART_BYTES: Final = 1 << 20
 _ROOM_POLL_S: Final = 0.05
@@ -46,7 +43,6 @@ _T = TypeVar("_T")
 
 class LogService(Service):
     kind = "log"
-    threads = SYSTEM_THREADS
 
     @classmethod
     def find(cls, directory: str, arguments: Arguments) -> str | None:
@@ -58,13 +54,7 @@ class LogService(Service):
         log = Log.open(directory, **{**arguments, "auto_gc": False})
         log.writer.skip_timestamps(secrets.randbelow(_SKIPPED_TIMESTAMPS_MAX))
         if arguments["auto_gc"]:
-            try:
-                log._record_anchors()
-                log._run_overdue_gc()
-            except BaseException:
-                log._finalizer()
-                raise
-            cls.threads.start(functools.partial(run_auto_gc, weakref.WeakMethod(log.gc), cls.threads.sleep))
+            log._start_auto_gc()
         return cls(cls.kind, log)
 
     def admit(self, arguments: Arguments) -> Arguments:
@@ -114,11 +104,25 @@ class LogService(Service):
         return self.beside_truncations(
             lambda: log._append_many_with_room(payloads) if may_wait else log._writer.append_many(payloads))
 
+    def serve_expect_appends(self, request: Request, announcements: dict[int, bytes]) -> None:
+        """Learn of the announced appends that a guest is about to send again, by request id and in their order."""
+        ids = list(announcements)
+        while ids:
+            with contextlib.suppress(OutcomeUnknown):
+                if self.find_announced(*NUMBERS.unpack(announcements[ids[-1]])) is None:
+                    ids.pop()
+                    continue
+            break
+        request.overtaken_ids.update(ids)
+
     def serve_append(self, request: Request, payloads: list[bytes]) -> object:
         """The result is the term and index of the first entry, and of the last one."""
         if request.announcement is not None and self.find_announced(*request.announcement) is not None:
             term, index, _ = request.announcement
             return term, index, term, index + len(payloads) - 1
+        if request.id in request.overtaken_ids:
+            raise NoSpace("the previous owner of the shared directory could not write the entry, and has written later "
+                          "ones of this process", path=self.log.path, intact="the entry is not in the log")
 
         def append() -> Append:
             return request.announcing(lambda announce: self.log._writer.append_announced(payloads, announce))
@@ -137,8 +141,7 @@ class LogService(Service):
         return Later(lambda: self.beside_truncations(lambda: self.log._writer.flush()))
 
     def serve_flush_archive(self, request: Request, timeout_s: float | None) -> Aside:
-        sleep = self.threads.sleep if threads_are_greenlets() else None
-        return Aside(lambda: self.beside_truncations(lambda: self.log._flush_archive(timeout_s, sleep)))
+        return Aside(lambda: self.beside_truncations(lambda: self.log.flush_archive(timeout_s)))
 
     def serve_set_term(self, request: Request, term: int) -> None:
         self.log.term = term
@@ -200,7 +203,7 @@ class LogService(Service):
 
     def _wait_for_entry(self, index: int, timeout_s: float) -> None:
         with contextlib.suppress(WaitTimeout, LogClosed):       # The caller's next step notices a closed log.
-            self.threads.wait_written(self.log._writer, index, timeout_s)
+            self.log._writer.wait_written(index, timeout_s)
 
 
 class _HeldAnchor:

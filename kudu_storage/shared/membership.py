@@ -1,15 +1,18 @@
 """What a shared log or tablet has in each process that uses it: a link, which a fork replaces."""
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from kudu_storage.errors import Unsupported, WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
-from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_end import Finalizer, at_worker_end
+from kudu_storage.process.threads import is_background_thread, start_thread
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.shared.link import Link
-from kudu_storage.shared.service import Service
-from kudu_storage.shared.threads import PROGRAM_THREADS, is_background_thread
+from kudu_storage.shared.service import Arguments, Service
+from kudu_storage.shared.status import owner_pid
 
 _S = TypeVar("_S", bound=Service)
 _memberships: WeakMembers[Membership[Any]] = WeakMembers()
@@ -18,12 +21,13 @@ _memberships: WeakMembers[Membership[Any]] = WeakMembers()
 class Membership(Generic[_S]):
     """Opens the link. Raises what opening the log or tablet raises."""
 
-    def __init__(self, link: Link[_S]) -> None:
+    def __init__(self, link: Link[_S], timeout_s: float | None) -> None:
         notice_fork()
+        _refuse_eventlet()
         self._link = link
         _memberships.add(self)
         try:
-            link.open()
+            link.open(timeout_s)
         except BaseException:
             link.close()
             raise
@@ -43,11 +47,37 @@ class Membership(Generic[_S]):
             return None
         return service
 
+    def status(self) -> dict[str, Any]:
+        """Return the owner's Service.status(). An owner of release 0.4 has none, so only its id is given then."""
+        if (service := self.local) is not None:
+            return service.status()
+        try:
+            return dict(self.link.call("status"))
+        except AttributeError:
+            return {"owner": owner_pid(self.link.directory)}
+
+    def arguments_to_pickle(self) -> Arguments:
+        """Raises WrongType for an encrypted log or tablet, or the error of a closed one."""
+        link = self.link
+        if link.is_closed:
+            raise link.closed_error()
+        if link.arguments.get("key") is not None:
+            raise WrongType("an encrypted log or tablet cannot be pickled, because the pickle would hold its key",
+                            advice="open it in the other process")
+        return link.arguments
+
     def close_when_dropped(self, user: object, close: Callable[[], None]) -> Finalizer:
         """Call `close` when `user` is dropped or the program exits. `close` may wait for the owner."""
+        # Others may be waiting for a background thread.
         # After a takeover, the log that `close` waits for is newer than `user`.
-        return Finalizer(user, lambda: PROGRAM_THREADS.start(close) if is_background_thread() else close(),
-                         is_early=True)
+        return Finalizer(user, lambda: start_thread(close) if is_background_thread() else close(), is_early=True)
+
+
+def _refuse_eventlet() -> None:
+    """It replaces even the locks that exist, so none would be left that the system's threads can share."""
+    if (patcher := sys.modules.get("eventlet.patcher")) is not None and patcher.is_monkey_patched("thread"):
+        raise Unsupported("shared=True does not work with eventlet's threads",
+                          advice="gevent, or eventlet.monkey_patch(thread=False)")
 
 
 def _replace_links() -> None:
@@ -55,4 +85,11 @@ def _replace_links() -> None:
         membership._link = membership._link.for_child()
 
 
+def _wait_for_appends() -> None:
+    for membership in _memberships:
+        membership.link.wait_for_appends()
+        membership.link.log_loss()
+
+
 after_fork_in_child(_replace_links)
+at_worker_end(_wait_for_appends)

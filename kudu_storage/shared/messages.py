@@ -1,4 +1,4 @@
-"""The messages between a guest and its owner. Pure.
+"""The messages between a guest and its owner, which _wire.pyx frames. Pure.
 
     0 body's size in bytes | 8 request id | 16 kind | 17 body
 
@@ -12,11 +12,13 @@ import importlib
 import io
 import pickle
 import struct
+from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage.errors import Unsupported
 
 # Two releases can share a directory if they have the same number. Raise it when a message or a pickled class changes.
+# A new kind of request needs no new number if its sender can do without it: an earlier owner responds with an error.
 PROTOCOL_VERSION: Final = 1
 
 REQUEST: Final = 1          # the name of an operation and its arguments
@@ -26,11 +28,10 @@ ANNOUNCEMENT: Final = 4     # three numbers, or nothing to withdraw it; a guest 
 DESCRIPTION: Final = 5      # of a tablet: its schema's version comes first
 FAILURE: Final = 6          # an error for the guest's next flush()
 
-HEADER: Final = struct.Struct("=QQB")
 NUMBERS: Final = struct.Struct("=QQQ")
 
 _VALUES_BY_MODULE: Final = {
-    "builtins": "bytearray",
+    "builtins": "bytearray bytes float int str",
     "collections": "deque",
     "datetime": "date datetime timedelta timezone",
     "decimal": "Decimal",
@@ -58,12 +59,27 @@ _VALUES_BY_MODULE: Final = {
 }
 _VALUES: Final = {(module, name) for module, names in _VALUES_BY_MODULE.items() for name in names.split()}
 _ERROR_MODULES: Final = (builtins.__name__, "kudu_storage.errors")
+_BASE_VALUES: Final[dict[type, Callable[[Any], object]]] = {
+    str: str.__str__, int: int.__int__, float: float.__float__, bytes: bytes.__bytes__}
+_BASES: Final = tuple(_BASE_VALUES)
+_found: dict[tuple[str, str], Any] = {}
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: object) -> Any:
+        """Send an instance of a subclass, such as a member of a StrEnum, as the built-in value that it is."""
+        if not isinstance(value, _BASES) or (type(value).__module__, type(value).__name__) in _VALUES:
+            return NotImplemented
+        base = next(base for base in _BASES if isinstance(value, base))
+        return base, (_BASE_VALUES[base](value),)
 
 
 class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> Any:
+        if (found := _found.get((module, name))) is not None:
+            return found
         if (module, name) in _VALUES:
-            return getattr(importlib.import_module(module), name)
+            return _found.setdefault((module, name), getattr(importlib.import_module(module), name))
         found = getattr(importlib.import_module(module), name, None) if module in _ERROR_MODULES else None
         if isinstance(found, type) and issubclass(found, Exception):
             return found
@@ -72,28 +88,10 @@ class _Unpickler(pickle.Unpickler):
 
 
 def encode(value: object) -> bytes:
-    return pickle.dumps(value, 5)
+    _Pickler(body := io.BytesIO(), 5).dump(value)
+    return body.getvalue()
 
 
 def decode(body: bytes) -> Any:
     """Raises Unsupported for a class that is not allowed, and any error for bytes that are not a pickle."""
     return _Unpickler(io.BytesIO(body)).load()
-
-
-def message(kind: int, request_id: int, body: bytes = b"") -> bytes:
-    return HEADER.pack(len(body), request_id, kind) + body
-
-
-def take_messages(received: bytearray) -> list[tuple[int, int, bytes]]:
-    """Remove the complete messages from the front of `received`, and return their kinds, request ids and bodies."""
-    messages = []
-    start, size = 0, len(received)
-    while size - start >= HEADER.size:
-        body_bytes, request_id, kind = HEADER.unpack_from(received, start)
-        end = start + HEADER.size + body_bytes
-        if end > size:
-            break
-        messages.append((kind, request_id, bytes(received[end - body_bytes:end])))
-        start = end
-    del received[:start]
-    return messages

@@ -1,14 +1,15 @@
 """What an owner offers for one log or tablet, and how an operation says when it runs."""
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import os
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Self, TypeVar
 
-from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, TabletClosed
+from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed
+from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Announce, Connection
-from kudu_storage.shared.messages import ANNOUNCEMENT, FAILURE, encode, message
-from kudu_storage.shared.threads import Threads
+from kudu_storage.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 
@@ -36,16 +37,29 @@ class Request:
 
     Attributes:
         held: What the guest holds in this owner, by handle. Each is closed when the guest releases it or leaves.
+        overtaken_ids: The guest's appends that must not be repeated, because a later one is in the log.
         announcement: What an earlier owner announced before it ended. Without one, the request has had no effect.
+        is_withdrawn: The guest has given it up, or has left.
     """
 
     id: int
     connection: Connection
     held: dict[int, Any]
+    overtaken_ids: set[int]
     announcement: tuple[int, int, int] | None
+    is_withdrawn: bool = False
 
     def announcing(self, act: Callable[[Announce], _T]) -> _T:
-        return self.connection.announcing(self.id, act)
+        """As Connection.announcing(), in which the writes of one guest take turns. Raises RequestWithdrawn."""
+        def act_if_wanted(announce: Announce) -> _T:
+            self.require_wanted()
+            return act(announce)
+
+        return self.connection.announcing(self.id, act_if_wanted)
+
+    def require_wanted(self) -> None:
+        if self.is_withdrawn:
+            raise RequestWithdrawn("the request was withdrawn before the owner began it")
 
     def at_most_once(self, what: str, path: str, act: Callable[[], object]) -> Aside:
         """Run an operation that must not be repeated, and whose effect a later owner cannot look up."""
@@ -68,12 +82,16 @@ class Service:
     """An open log or tablet in its owner's process. A request for "name" calls the method `serve_name`."""
 
     kind: ClassVar[str]
-    threads: ClassVar[Threads]
 
     def __init__(self, key: str, log: Log) -> None:
         self.key = key
         self.log = log
         self.connections: set[Connection] = set()
+
+    @classmethod
+    def located(cls, arguments: Arguments, services: Iterable[Service]) -> Arguments:
+        """Return a process's arguments with the paths by which the owner, which has these services, finds the files."""
+        return arguments
 
     @classmethod
     def find(cls, directory: str, arguments: Arguments) -> str | None:
@@ -126,6 +144,14 @@ class Service:
         if self.log._writer.is_poisoned and self.log._options.durability != FSYNC:
             connection.send(message(FAILURE, 0, encode(self.log._writer.poisoned())))
         connection.end()
+
+    def status(self) -> dict[str, Any]:
+        """Return the ids of the processes, as the owner sees them. It never waits."""
+        guests = {connection.peer_pid for connection in tuple(self.connections)}
+        return {"owner": os.getpid(), "guests": sorted(guests - {os.getpid()})}
+
+    def serve_status(self, request: Request) -> dict[str, Any]:
+        return self.status()
 
     def serve_release(self, request: Request, handle: int) -> None:
         if (held := request.held.pop(handle, None)) is not None:

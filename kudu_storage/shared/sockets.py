@@ -1,35 +1,40 @@
-"""The Unix socket in a shared directory: who may connect to it, and what a fork does to it.
+"""The Unix socket in a shared directory: how to connect to it, and what a fork does to it.
 
 A forked child closes its copies of these sockets, which would otherwise hide its parent's death from the other end.
 """
 from __future__ import annotations
 
+import _socket
 import _thread
 import contextlib
 import os
 import socket
-import stat
 from collections.abc import Iterator
 
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.weak_members import WeakMembers
-from kudu_storage.shared.threads import PROGRAM_THREADS, Socket, Threads
+from kudu_storage.shared.rights import Rights
+
+
+class Socket(_socket.socket):
+    """Unlike `socket.socket`, it is never gevent's. Unlike its base class, it can be referenced weakly."""
+
 
 _sockets: WeakMembers[Socket] = WeakMembers()
 _forking = _thread.RLock()      # No thread forks between the creation of a socket and its entry in `_sockets`.
 
 
-def listen(directory: str, threads: Threads) -> Socket:
+def listen(directory: str, rights: Rights) -> Socket:
     """Replace the directory's socket. The caller holds the owner's lock. Raises OSError."""
-    listener = _new_socket(threads)
+    listener = _new_socket()
     try:
         with _address_in(directory) as address:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(address)
             listener.bind(address)
-            _admit_writers(address, os.stat(directory))
+            rights.admit_writers(address)
         listener.listen(socket.SOMAXCONN)
         listener.setblocking(False)
     except BaseException:
@@ -38,10 +43,10 @@ def listen(directory: str, threads: Threads) -> Socket:
     return listener
 
 
-def accept(listener: Socket, threads: Threads) -> Socket:
+def accept(listener: Socket) -> Socket:
     """Raises BlockingIOError if no connection waits, or OSError."""
     with _forking:
-        accepted = threads.new_socket(listener._accept()[0])      # type: ignore[attr-defined]
+        accepted = Socket(socket.AF_UNIX, fileno=listener._accept()[0])      # type: ignore[attr-defined]
         _sockets.add(accepted)
     accepted.settimeout(None)
     return accepted
@@ -49,10 +54,14 @@ def accept(listener: Socket, threads: Threads) -> Socket:
 
 def connect(directory: str) -> Socket | None:
     """Return a connection to the directory's owner, or None if none listens. Raises DiskError or OSError."""
-    connection = _new_socket(PROGRAM_THREADS)
+    connection = _new_socket()
     try:
+        if os.statvfs(directory).f_flag & os.ST_RDONLY:     # The kernel would let it connect.
+            raise PermissionError
+        connection.setblocking(False)       # The backlog of a stopped owner may be full.
         with _address_in(directory) as address:
             connection.connect(address)
+        connection.setblocking(True)
     except BaseException as error:
         connection.close()
         if isinstance(error, PermissionError):
@@ -64,9 +73,9 @@ def connect(directory: str) -> Socket | None:
     return connection
 
 
-def _new_socket(threads: Threads) -> Socket:
+def _new_socket() -> Socket:
     with _forking:
-        made = threads.new_socket()
+        made = Socket(socket.AF_UNIX)
         _sockets.add(made)
     made.settimeout(None)       # The program may have set a default.
     return made
@@ -78,21 +87,6 @@ def _address_in(directory: str) -> Iterator[str]:
     fd = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{fd}/{OWNER_SOCKET_NAME}"
-    finally:
-        os.close(fd)
-
-
-def _admit_writers(address: str, directory: os.stat_result) -> None:
-    """Give the socket the directory's write permissions, because connecting needs that permission."""
-    mode = stat.S_IWUSR | directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
-    try:
-        os.chown(address, directory.st_uid if os.geteuid() == 0 else -1, directory.st_gid, follow_symlinks=False)
-    except OSError:
-        if not mode & stat.S_IWOTH:
-            mode &= ~stat.S_IWGRP       # The socket has another group than the directory.
-    fd = os.open(address, os.O_PATH | os.O_NOFOLLOW)
-    try:
-        os.chmod(f"/proc/self/fd/{fd}", mode)       # chmod() of the name would follow a link put in its place.
     finally:
         os.close(fd)
 

@@ -11,7 +11,6 @@ from kudu_storage.common.arguments import seconds, values_in
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.embedded_tablet.expiry.thread import is_expiry_thread
 from kudu_storage.embedded_tablet.tablet import Tablet
 from kudu_storage.embedded_tablet.transaction import Staging, abort_transactions
 from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
@@ -27,8 +26,10 @@ from kudu_storage.shared.log import SharedLog
 from kudu_storage.shared.membership import Membership
 from kudu_storage.shared.service import Arguments
 from kudu_storage.shared.tablet_service import TabletService
-from kudu_storage.shared.threads import PROGRAM_THREADS
+from kudu_storage.shared.waits import limited
 from kudu_storage.table.operations import KINDS, Record, WriteOperation
+from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.maintenance.operations import Done
 from kudu_storage.tablet.scans.scanner import Scanner
@@ -51,23 +52,26 @@ class SharedTablet(Tablet):
     """A tablet that any number of processes have open. It has the methods of `Tablet`, and can be used after a fork.
 
     Args:
+        directory: The WAL root, without symbolic links.
         arguments: What the owner opens; see TabletService.
     """
 
-    def __init__(self, roots: ServerRoots, arguments: Arguments, log_options: LogOptions, cell_bytes_max: int) -> None:
+    def __init__(self, roots: ServerRoots, directory: str, arguments: Arguments, log_options: LogOptions,
+                 cell_bytes_max: int, timeout_s: float | None) -> None:
         self._roots = roots
-        self.path = directory = str(roots.wal_root)
-        self._membership = membership = Membership(Link(directory, TabletService, arguments, TabletClosed))
+        self.path = str(roots.wal_root)
+        self._membership = membership = Membership(Link(directory, TabletService, arguments, TabletClosed), timeout_s)
         self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
         self._log_options = log_options
         service = membership.local
-        try:
-            found = service.describe() if service is not None else membership.link.call("describe", -1)
-        except BaseException:
-            self._finalizer()
-            raise
+        found = membership.link.description if service is None else service.describe()
+        assert found is not None, "an owner describes the tablet before it responds to the greeting"
         self._known = GuestRows(membership.link, Description(*found), cell_bytes_max)
         self.tablet_id = self._known.tablet_id
+
+    def __reduce__(self) -> tuple[Any, ...]:        # type: ignore[override]
+        return SharedTablet, (self._roots, self._membership.link.directory, self._membership.arguments_to_pickle(),
+                              self._log_options, self._known.cell_bytes_max, None)
 
     @property
     def _own(self) -> Tablet | None:
@@ -90,7 +94,8 @@ class SharedTablet(Tablet):
     def _call(self, name: str, **options: Any) -> Any:
         if (own := self._own) is not None:
             return getattr(own, name)(**options)
-        return self._membership.link.call("tablet", name, options)
+        with limited(options.get("timeout")):
+            return self._membership.link.call("tablet", name, options)
 
     # -- opening and closing -------------------------------------------------------------------------------------------
     @property
@@ -135,10 +140,11 @@ class SharedTablet(Tablet):
 
     @property
     def log(self) -> Log:
-        return self._keeping(_LogOfTablet(self._membership, f"{self.path}/wals/{self.tablet_id}", self._log_options))
+        given, real = (f"{root}/wals/{self.tablet_id}" for root in (self.path, self._membership.link.directory))
+        return self._keeping(_LogOfTablet(self._membership, given, real, self._log_options))
 
     def stats(self) -> dict[str, Any]:
-        return dict(self._call("stats"))
+        return {**self._call("stats"), "path": self.path, "sharing": self._membership.status()}
 
     def _refusal(self, what: str) -> KuduStorageError:
         return Unsupported(f"{what} is not available with shared=True, because another process may own the tablet",
@@ -169,6 +175,22 @@ class SharedTablet(Tablet):
             return WriteOperation(KINDS[kind], service.tablet._rows.schema, record, expect)
         return self._guest.with_schema(lambda schema: new_operation(schema, kind, record, expect))
 
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> dict[str, Any]:
+        with limited(seconds(timeout)):
+            return super().increment(key, amounts, timeout=timeout)
+
+    def apply_arrow(self, *arguments: Any, timeout: float | None = None, **options: Any) -> WriteReport:
+        with limited(seconds(timeout)):
+            return super().apply_arrow(*arguments, timeout=timeout, **options)
+
+    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
+        with limited(seconds(timeout)):
+            return super().delete_where(where, timeout=timeout)
+
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+        with limited(seconds(timeout)):
+            return super().update_where(where, values, timeout=timeout)
+
     def _new_staging(self) -> Staging:
         return GuestStaging(self._guest) if (own := self._own) is None else own._new_staging()
 
@@ -179,11 +201,12 @@ class SharedTablet(Tablet):
             raise WrongType(f"{alterer!r:.80} is not a table alterer", advice="new_table_alterer()")
         require_no_transaction(self.tablet_id)
         link, timeout = self._membership.link, seconds(timeout)
-        basis = link.call("alter", None, None, None, timeout)
-        while basis is not None:
-            schema = alterer.schema(*basis)
-            basis = link.call("alter", basis, schema, alterer.table_name, timeout, *alterer._version_columns)
-        self._describe()
+        with limited(timeout):
+            basis = link.call("alter", None, None, None, timeout)
+            while basis is not None:
+                schema = alterer.schema(*basis)
+                basis = link.call("alter", basis, schema, alterer.table_name, timeout, *alterer._version_columns)
+            self._describe()
         return schema
 
     def set_history_seconds(self, history_seconds: int, *, timeout: float | None = None) -> None:
@@ -207,7 +230,8 @@ class SharedTablet(Tablet):
     def scanner(self, timeout: float | None = None) -> Scanner:
         if (own := self._own) is not None:
             return self._keeping(own.scanner(timeout))
-        self._guest.describe()
+        with limited(seconds(timeout)):
+            self._guest.describe()
         return self._keeping(GuestScanner(self._guest, timeout))
 
     def get(self, key: Any, *, at: _At = None) -> Row | None:
@@ -253,6 +277,9 @@ refuse(SharedTablet, methods=("hold_files",), properties=("maintenance", "mainta
 
 
 class _LogOfTablet(SharedLog):
+    def __reduce__(self) -> tuple[Any, ...]:
+        return getattr, (vars(self)["_shared_tablet"], "log")
+
     def _close(self, left_by: str | None) -> None:
         raise self._refusal("close()")
 
@@ -269,8 +296,5 @@ def _hybrid_time(at: _At) -> int | None:
 
 
 def _close_quietly(membership: Membership[TabletService]) -> None:
-    if is_expiry_thread():        # Guests' writes may be waiting for this thread.
-        PROGRAM_THREADS.start(functools.partial(_close_quietly, membership))
-        return
     with contextlib.suppress(KuduStorageError):
         membership.link.close("the end of the tablet's use")

@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Iterator
+import os
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final, Self
 
@@ -25,17 +26,18 @@ from kudu_storage.errors import (
     OutcomeUnknown,
     SchemaMismatch,
     TransactionAborted,
+    WaitTimeout,
 )
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
+from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.log_service import LogService
-from kudu_storage.shared.messages import DESCRIPTION, decode, encode, message
-from kudu_storage.shared.service import Arguments, Aside, Later, Request
-from kudu_storage.shared.threads import PROGRAM_THREADS
+from kudu_storage.shared.messages import DESCRIPTION, decode, encode
+from kudu_storage.shared.service import Arguments, Aside, Later, Request, Service
 from kudu_storage.table.conditions import Cells, Condition
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
@@ -50,18 +52,28 @@ _SLOW_METHODS: Final = ("checksum", "compact", "count", "expire_rows", "flush", 
 _LOOKUPS: Final = ("contains", "get", "get_many")
 _QUICK_KEYS_MAX: Final = 100
 _PART_BYTES: Final = 2 * MIB
+_WITHDRAWAL_POLL_S: Final = 0.1
 
 
 class TabletService(LogService):
     """Its arguments are those of Tablet.open(), or those of Tablet.create() with "must_create"."""
 
     kind = "tablet"
-    threads = PROGRAM_THREADS
 
     def __init__(self, tablet: Tablet) -> None:
         super().__init__(tablet.tablet_id, tablet.log)
         self.tablet = tablet
         self._empty_batch = functools.lru_cache(FORMER_SCHEMAS_MAX)(_empty_batch)
+
+    @classmethod
+    def located(cls, arguments: Arguments, services: Iterable[Service]) -> Arguments:
+        """A guest in another container may know the data directories by other paths."""
+        paths = [*arguments["fs_data_dirs"], *filter(None, [arguments["fs_metadata_dir"]])]
+        for service in () if all(map(os.path.isdir, paths)) else services:
+            assert isinstance(service, TabletService)
+            roots = service.tablet._roots
+            return {**arguments, "fs_data_dirs": roots.data_roots, "fs_metadata_dir": roots.metadata_root}
+        return arguments
 
     @classmethod
     def find(cls, directory: str, arguments: Arguments) -> str | None:
@@ -99,6 +111,11 @@ class TabletService(LogService):
     @property
     def has_failed(self) -> bool:
         return super().has_failed or self.tablet._rows.failure is not None
+
+    def status(self) -> dict[str, Any]:
+        pause = self.tablet._leader.transaction
+        return {**super().status(), "table": self.tablet.table_name,
+                "transaction": None if pause is None else {"process": pause.process, "seconds": pause.seconds}}
 
     def serve_tablet(self, request: Request, name: str, options: dict[str, Any]) -> object:
         if name not in (*_QUICK_METHODS, *_SLOW_METHODS):
@@ -173,7 +190,8 @@ class TabletService(LogService):
                 try:
                     return finish(append())
                 except LogBackpressure:
-                    leader.wait_oldest()
+                    with contextlib.suppress(WaitTimeout):      # append() notices a withdrawal.
+                        leader.wait_oldest(_WITHDRAWAL_POLL_S)
 
         if request.announcement is None and leader.has_room:
             with contextlib.suppress(LogBackpressure):
@@ -217,7 +235,8 @@ class TabletService(LogService):
     # -- transactions --------------------------------------------------------------------------------------------------
     def serve_begin(self, request: Request, handle: int, timeout: float | None) -> Aside:
         """The result is the schema's version."""
-        staged = request.held[handle] = self.tablet._new_staging()
+        staged = request.held[handle] = StagedWrite(self.tablet._writer(), self.tablet._reader_of,
+                                                    request.connection.peer_pid)
 
         def begin() -> int:
             staged.begin(timeout)

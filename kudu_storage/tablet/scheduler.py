@@ -30,10 +30,10 @@ tablets except through Maintained. The memory budget, the records and their JSON
 """
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
 import heapq
-import logging
 import math
 import random
 import threading
@@ -49,8 +49,10 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.machine_memory import machine_bytes
+from kudu_storage.process.threads import Thread, current_thread
 from kudu_storage.process.tracebacks import drop_tracebacks
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.maintenance import cancellation
@@ -91,7 +93,7 @@ _WARN_EVERY_S: Final = 60.0
 _ALL_BUT_FLUSHES: Final = Withheld(frozenset(get_args(Kind)) - FLUSHES)
 _NO_FLUSHES: Final = Withheld(FLUSHES)
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 class Scheduler:
@@ -131,8 +133,8 @@ class Scheduler:
         self._members: dict[int, RegisteredTablet] = {}      # by id() of the tablet
         self._memory.reset()
         self._running: list[RunningAction] = []
-        self._threads: set[threading.Thread] = set()
-        self._flusher: threading.Thread | None = None       # S10
+        self._threads: set[Thread] = set()
+        self._flusher: Thread | None = None       # S10
         self._ended: deque[EndedAction] = deque(maxlen=HISTORY_COUNT)
         self._totals: dict[Kind, Total] = {}
         self._trouble: str | None = None        # why the last choice could not be made
@@ -354,7 +356,7 @@ class Scheduler:
         with uninterrupted, self._condition:
             self._stopped = True
             self._wake()
-            threads = [t for t in (*self._threads, self._flusher) if t and t is not threading.current_thread()]
+            threads = [t for t in (*self._threads, self._flusher) if t and t is not current_thread()]
             me = threading.get_ident()
             self._condition.wait_for(lambda: not any(r.thread != me for r in self._running))
         for thread in threads:
@@ -541,7 +543,8 @@ class Scheduler:
 
     # -- threads -------------------------------------------------------------------------------------------------------
     def _work(self) -> None:
-        me = threading.current_thread()
+        me = current_thread()
+        assert me is not None
         while True:
             with self._condition:
                 self._forget_collected()
@@ -585,7 +588,7 @@ class Scheduler:
 
     def _start_threads(self) -> None:
         while len(self._threads) < self._thread_count:
-            thread = threading.Thread(target=self._work, name="kudu-storage-maintenance", daemon=True)
+            thread = Thread(self._work, "kudu-storage-maintenance")
             thread.start()
             self._threads.add(thread)
 
@@ -593,7 +596,7 @@ class Scheduler:
         self._woken = True
         self._condition.notify_all()
         if self._flusher is None and self._threads and not self._stopped and self._is_flush_blocked():
-            flusher = threading.Thread(target=self._flush, name="kudu-storage-flush", daemon=True)
+            flusher = Thread(self._flush, "kudu-storage-flush")
             with contextlib.suppress(RuntimeError):     # no thread can be started just now
                 flusher.start()
                 self._flusher = flusher
@@ -687,7 +690,7 @@ def _text_of(error: Exception) -> str:
 
 # -- one for the process -----------------------------------------------------------------------------------------------
 _schedulers: WeakMembers[Scheduler] = WeakMembers()
-_process_lock = threading.RLock()        # finalizers may come here too
+_process_lock = _thread.RLock()        # finalizers may come here too
 _process_scheduler: Scheduler | None = None
 
 
@@ -712,7 +715,7 @@ def wait_for_dropped(tablet_id: str) -> None:
 def _forget_parent() -> None:
     """Reset the schedulers in a forked child (S7), where the locks of the parent's other threads stay held."""
     global _process_lock
-    _process_lock = threading.RLock()
+    _process_lock = _thread.RLock()
     for scheduler in _schedulers:
         scheduler._reset()
 

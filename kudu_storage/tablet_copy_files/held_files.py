@@ -12,8 +12,8 @@ Thread-safe: many threads may read while one releases. May not touch: sockets.
 """
 from __future__ import annotations
 
+import _thread
 import os
-import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -114,7 +114,7 @@ class HeldFiles:
         self.consensus = consensus          # a ConsensusMetadataPB, no older than the log
         self.sequences = tuple(facts.sequence for facts in segments)
         self._segments = segments
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         # Under the lock; a reader takes a reference and reads without it.
         self._files = dict(files)
         self._read: set[int] = set()        # segments that were read to their end
@@ -178,7 +178,7 @@ class FileHolder:
 
     def __init__(self, metadata: TabletMetadata, log: Log, cmeta_path: Path, blocks: BlockManager) -> None:
         self._metadata, self._log, self._cmeta_path, self._blocks = metadata, log, cmeta_path, blocks
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._held: WeakMembers[HeldFiles] | None = WeakMembers()       # under the lock; None: closed
 
     def hold(self, owner: str) -> HeldFiles:

@@ -1,7 +1,6 @@
 """Tablet bootstrap after log replay: build the tablet's stores and apply the operations that have no COMMIT."""
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -13,6 +12,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Unsupported
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import Superblock
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.protos import pb
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows
 from kudu_storage.replay.rowsets_on_disk import (
@@ -37,7 +37,7 @@ from kudu_storage.tablet_lifecycle.log_link import TabletLogLink
 from kudu_storage.wal.log import Log
 
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
-_log = logging.getLogger(logger_name(__name__))
+_log = get_logger(logger_name(__name__))
 
 
 def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: Log, *,

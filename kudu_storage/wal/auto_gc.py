@@ -1,28 +1,28 @@
 """Runs log GC once a second, in a thread that ends with its log and does not keep the log alive."""
 from __future__ import annotations
 
-import logging
-import threading
+import functools
 import weakref
 from collections.abc import Callable
 from typing import Final
 
+from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.errors import KuduStorageError, LogClosed, LogPoisoned
+from kudu_storage.process.deferred_logging import get_logger
+from kudu_storage.process.threads import Thread
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 _INTERVAL_S: Final = 1.0
 
 
-def start_auto_gc(gc: Callable[[], object], stop: threading.Event) -> None:
-    """Call the bound method `gc` until `stop` is set or its object is gone."""
-    threading.Thread(target=run_auto_gc, args=(weakref.WeakMethod(gc), stop.wait), name="kudu-storage log GC",
-                     daemon=True).start()
+def start_auto_gc(gc: Callable[[], object], stop: Gate) -> None:
+    """Call the bound method `gc` until `stop` is released, or its log is closed or gone."""
+    Thread(functools.partial(_run, weakref.WeakMethod(gc), stop), "kudu-storage log GC").start()
 
 
-def run_auto_gc(weak_gc: weakref.WeakMethod[Callable[[], object]], pause: Callable[[float], bool | None]) -> None:
-    """Run until `pause` returns True, or the log is closed or gone."""
+def _run(weak_gc: weakref.WeakMethod[Callable[[], object]], stop: Gate) -> None:
     is_failing = False
-    while not pause(_INTERVAL_S) and (gc := weak_gc()) is not None:
+    while not stop.wait(_INTERVAL_S) and (gc := weak_gc()) is not None:
         try:
             gc()
             is_failing = False

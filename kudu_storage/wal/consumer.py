@@ -33,9 +33,7 @@ class ConsumedLog(Protocol):
     """What a consumer needs of its log."""
 
     _closed: bool
-
-    @property
-    def path(self) -> str: ...
+    _path: str
 
     def tail(self, from_index: int | None = None, timeout: float | None = None) -> Follower: ...
 
@@ -54,7 +52,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
     """
 
     def __init__(self, log: ConsumedLog, name: str, from_index: int | None, timeout: float | None) -> None:
-        self._path = consumer_path(log.path, name)
+        self._path = consumer_path(log._path, name)
         self._timeout = seconds_of(timeout)
         self.name = name
         """The consumer's name."""

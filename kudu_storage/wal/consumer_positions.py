@@ -110,6 +110,16 @@ class ConsumerPositions:
                 self._anchors[name].move_to(max(position, self._anchors[name].index))
             return True
 
+    def reset(self, name: str, position: int) -> None:
+        """Durably set a position. Until then its anchor keeps the entries for both (C1). Raises NotFound, DiskError."""
+        with uninterrupted, self._lock:
+            file, anchor = self._file(name), self._anchors[name]
+            anchor.move_to(min(anchor.index, position))
+            self._uncertain.add(name)
+            file.write(position, self._disk)
+            self._uncertain.discard(name)
+            anchor.move_to(position)
+
     def move_back(self, next_index: int) -> None:
         """Durably lower the positions above `next_index` (C2)."""
         with self._lock:

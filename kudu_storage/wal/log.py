@@ -13,14 +13,14 @@ import errno
 import importlib
 import os
 import secrets
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.payload import payload_list
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets, uninterrupted
+from kudu_storage._native.base.step_lock import Gate, may_yield
+from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
@@ -44,7 +44,8 @@ from kudu_storage.errors import (
     WrongType,
 )
 from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_end import Finalizer, at_worker_end
+from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting, aside
@@ -115,7 +116,7 @@ class Log(LogConsumers, LogAppender):
         self._consumers = ConsumerPositions(directory.path, self.anchors, directory.disk, self.first_index,
                                             recovered.last.index + 1)
         self._waits_for_room = options.waits_for_room
-        self._stop_gc = threading.Event()
+        self._stop_gc = Gate()
         self._anchor_record: AnchorRecord | None = None     # of a log that is collected without being asked
         self._awaiting = Awaiting(writer)
         self._closed = False
@@ -124,15 +125,8 @@ class Log(LogConsumers, LogAppender):
         if archive is not None:
             archive.start()
         if options.auto_gc:
-            from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
-
-            try:
-                self._record_anchors()
-                self._run_overdue_gc()
-                start_auto_gc(self.gc, self._stop_gc)
-            except BaseException:
-                self._finalizer()
-                raise
+            self._start_auto_gc()
+        _open_logs.add(self)
 
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
@@ -143,7 +137,7 @@ class Log(LogConsumers, LogAppender):
              disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
              when_full: str = "raise", shared: bool = False, key: bytes | None = None,
              archive: str | os.PathLike[str] | None = None,
-             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT) -> Log:
+             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: float | None = None) -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -174,6 +168,7 @@ class Log(LogConsumers, LogAppender):
                 GC may remove it. It is not stored, so pass it each time.
             archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
                 too: seconds, or an age such as "5min". None means no bound.
+            timeout: With `shared`, the seconds to wait for the process that has the log open; None means no limit.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -182,10 +177,11 @@ class Log(LogConsumers, LogAppender):
             CorruptionError: The log is corrupt before its last intact entry.
             InvalidArgument: An option is invalid, or the log belongs to another tablet.
             DiskError: The log's files cannot be read or written.
+            WaitTimeout: The timeout has expired.
         """
         place = directory_path(path)
         check_types(read_only=(read_only, bool))
-        check_shared(shared, read_only=read_only, disk=disk)
+        check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
         provider = provider_of(key)
         if read_only:
             if create or begin is not None:
@@ -215,7 +211,7 @@ class Log(LogConsumers, LogAppender):
                 "cache_size": options.cache_bytes_max, "retention": retention, "tablet_id": tablet_id, "schema": schema,
                 "schema_version": schema_version, "begin": begin, "auto_gc": auto_gc, "when_full": when_full,
                 **({} if key is None else {"key": key}),
-                **({} if options.archive is None else options.archive.arguments)})
+                **({} if options.archive is None else options.archive.arguments)}, seconds_of(timeout))
             return opened
         directory: LogDirectory | None = None
         try:
@@ -266,7 +262,7 @@ class Log(LogConsumers, LogAppender):
                 self._finalizer.detach()
                 try:
                     if os.getpid() == self._pid:
-                        self._stop_gc.set()
+                        self._stop_gc.release()
                         self._consumers.wait_for_commits()
                         if self._anchor_record is not None and self._directory.is_own:
                             self._anchor_record.close()
@@ -393,15 +389,13 @@ class Log(LogConsumers, LogAppender):
             InvalidArgument: The log was opened without `archive`.
             NoSpace, WaitTimeout, LogPoisoned, LogClosed: As for `flush()`.
         """
-        self._flush_archive(seconds_of(timeout), time.sleep if threads_are_greenlets() else None)
-
-    def _flush_archive(self, timeout_s: float | None, sleep: Callable[[float], object] | None) -> None:
+        timeout_s = seconds_of(timeout)
         self._require_open()
         if self._archive is None:
             raise InvalidArgument("the log was opened without an archive", path=self._path, advice="archive=DIRECTORY")
         began = time.monotonic()
         self._writer.flush(timeout_s)
-        self._archive.flush(timeout_s, began, sleep)
+        self._archive.flush(timeout_s, began, time.sleep if may_yield() else None)
 
     @property
     def may_have_lost_tail(self) -> bool:
@@ -576,6 +570,18 @@ class Log(LogConsumers, LogAppender):
                 state, segments = self._view()
                 return self._collector.collect(segments, self._end_index(state, segments), self._closed_segments)
 
+    def _start_auto_gc(self) -> None:
+        """The log was just opened. It is closed if this fails."""
+        from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
+
+        try:
+            self._record_anchors()
+            self._run_overdue_gc()
+            start_auto_gc(self.gc, self._stop_gc)
+        except BaseException:
+            self._finalizer()
+            raise
+
     def _record_anchors(self) -> None:
         """Prepare a log that was just opened for `_run_overdue_gc()`, now and at later openings."""
         self._anchor_record = AnchorRecord(self._path, self._disk)
@@ -596,9 +602,7 @@ class Log(LogConsumers, LogAppender):
             with self.anchors.register(max(index, self.first_index), "the previous opening"):
                 self.gc()
         except KuduStorageError as error:
-            import logging  # a program with only a log does not pay for it at its start
-
-            logging.getLogger(__name__).warning("overdue log GC failed, and is left for later: %s", error)
+            _warn(f"overdue log GC failed, and is left for later: {error}")
 
     def gc_plan(self) -> GcPlan:
         """Return what `gc()` would remove now, and what retains the rest. A new anchor may still change the outcome."""
@@ -730,7 +734,7 @@ class ReadOnlyLog(LogView, Log):
 refuse(ReadOnlyLog, methods=(
     "append", "append_many", "append_replicate", "append_commit", "append_entries", "flush", "sync", "set_schema",
     "anchor", "gc", "gc_plan", "truncate_after", "aappend", "aappend_many", "consumer", "drop_consumer",
-    "flush_archive"),
+    "reset_consumer", "flush_archive"),
     properties=("writer",))
 
 
@@ -812,9 +816,26 @@ def _log_loss(writer: LogWriter) -> None:
     try:
         writer.raise_if_lost()
     except (NoSpace, OutOfMemory) as error:
-        import logging  # a program with only a log does not pay for it at its start
+        _warn(str(error))
 
-        logging.getLogger(__name__).warning("%s", error)
+
+def _warn(text: str) -> None:
+    from kudu_storage.process.deferred_logging import get_logger  # A log starts faster without logging.
+
+    get_logger(__name__).warning("%s", text)
+
+
+def _flush_open_logs() -> None:
+    for log in _open_logs:
+        try:
+            if not log._closed and log._pid == os.getpid():
+                log.flush()
+        except KuduStorageError as error:
+            _warn(f"an entry that was appended may not be in the log: {error}")
+
+
+_open_logs: WeakMembers[Log] = WeakMembers()
+at_worker_end(_flush_open_logs)
 
 
 def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: Archive | None) -> None:

@@ -7,10 +7,12 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, LogLocked, NotYetWritten
 from kudu_storage.wal.consumer import Consumer, take_turn
 from kudu_storage.wal.consumer_positions import ConsumerLag, ConsumerPositions, consumer_path, lags_of
@@ -43,7 +45,8 @@ class LogConsumers(ReadableLog):
 
         Args:
             name: At most 32 ASCII letters, digits, underscores, dashes and dots.
-            from_index: Where a new consumer begins. By default, that is the first retained entry.
+            from_index: Where a new consumer begins. By default, that is the first retained entry. It does not move an
+                existing one; `reset_consumer()` does.
             timeout: Seconds to wait for the turn to read, or for the next entry; None means no limit. A loop ends
                 without an error when it expires, and another loop continues where that one ended.
         """
@@ -60,6 +63,23 @@ class LogConsumers(ReadableLog):
             NotFound: There is no such consumer.
             LogLocked: The consumer is being read. Close it first.
         """
+        with self._idle_consumer(name):
+            self._consumers.drop(name)
+
+    def reset_consumer(self, name: str, index: int) -> None:
+        """Durably move a consumer back or ahead, so that its next reader begins at `index`.
+
+        Raises:
+            Collected, NotYetWritten: The index is below the first retained entry, or above the next one.
+            NotFound, LogLocked: As for `drop_consumer()`.
+        """
+        index = whole_number(index, "the index of an entry")
+        with self._idle_consumer(name):
+            self._consumers.reset(name, self._start(index, self._writer.written_index))
+
+    @contextlib.contextmanager
+    def _idle_consumer(self, name: str) -> Iterator[None]:
+        """Within the block, nothing reads the consumer, and neither log GC nor a truncation runs."""
         self._require_open()
         path = consumer_path(self._path, name)
         with self._mutex:
@@ -69,7 +89,7 @@ class LogConsumers(ReadableLog):
             if turn is None:
                 raise LogLocked(f"consumer {name} is being read", path=self._path, advice="close its reader first")
             with turn:
-                self._consumers.drop(name)
+                yield
 
     def _consumer_position(self, name: str, from_index: int | None) -> int:
         self._require_open()

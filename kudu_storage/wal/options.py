@@ -97,10 +97,13 @@ def check_types(**arguments: tuple[object, type]) -> None:
             raise WrongType(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
 
 
-def check_shared(shared: bool, *, read_only: bool, disk: object) -> None:
+def check_shared(shared: bool, *, read_only: bool, disk: object, timeout: object) -> None:
     """Raise WrongType unless `shared` is a bool, and InvalidArgument for the arguments that do not go with it."""
     check_types(shared=(shared, bool))
     if not shared:
+        if timeout is not None:
+            raise InvalidArgument("timeout has no effect without shared=True, because opening then never waits for "
+                                  "another process")
         return
     if read_only:
         raise InvalidArgument("read_only=True and shared=True exclude each other",

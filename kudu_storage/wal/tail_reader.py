@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
 from kudu_storage.common.pacer import Pacer
@@ -201,7 +201,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
 def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
     """Like LogWriter.wait_written(), but other greenlets run meanwhile if gevent or eventlet has patched threads."""
-    if not threads_are_greenlets():
+    if not may_yield():
         writer.wait_written(index, timeout_s)
         return
     import selectors  # The patched module has the selector that yields.

@@ -11,10 +11,12 @@ from support.effort import tries
 
 from kudu_storage import Log
 from kudu_storage.errors import Unsupported
-from kudu_storage.shared.messages import REQUEST, decode, encode, message, take_messages
+from kudu_storage.shared._wire import message, take_messages
+from kudu_storage.shared.messages import REQUEST, decode, encode
 
 REQUESTS = [("append", ([b"entry"],)), ("read", (1, None, None, None, 0)), ("log", ("get", (1,), {})),
-            ("anchor", (1, 1, "audit")), ("read_batches", (1, 1, 100)), ("release", (1,)), ("flush", ())]
+            ("anchor", (1, 1, "audit")), ("read_batches", (1, 1, 100)), ("release", (1,)), ("flush", ()),
+            ("withdraw", (1, True)), ("expect_appends", ({1: bytes(24)},)), ("status", ())]
 VALUES = [None, -1, 0, 1 << 70, 0.5, "", "close", b"\xff", [], [None], (), (1, 2), {}]
 
 
@@ -45,7 +47,7 @@ def test_a_corrupt_request_leaves_the_owner_serving(tmp_path):
             body = encode((name, [luck.choice(VALUES) if luck.random() < 0.4 else own for own in arguments]))
             if luck.random() < 0.3:
                 body = body[:luck.randrange(len(body))]
-            connection = guest._link._greet()
+            connection = guest._link._election._greet(lambda: None)
             with contextlib.closing(connection):
                 connection.send(message(REQUEST, 1, body))
                 assert connection.receive()

@@ -5,8 +5,9 @@ import contextlib
 import threading
 
 import kudu_storage.client as kudu
+from kudu_storage.shared._wire import take_messages
 from kudu_storage.shared.connection import Connection
-from kudu_storage.shared.messages import ERROR, HEADER, RESULT
+from kudu_storage.shared.messages import ERROR, RESULT
 
 
 def people_schema():
@@ -44,7 +45,7 @@ def responses_lost(monkeypatch):
     send, was_lost = Connection.send, threading.Event()
 
     def send_or_lose(connection, data):
-        _, request_id, kind = HEADER.unpack_from(data) if data else (0, 0, 0)
+        kind, request_id, _ = take_messages(bytearray(data))[0] if data else (0, 0, 0)
         if request_id and kind in (RESULT, ERROR) and connection in (muted or {connection}):
             muted.add(connection)
             was_lost.set()

@@ -5,7 +5,9 @@ cdef class StepLock:
     cdef unsigned long _owner       # 0: no thread; written by the thread that has the lock
     cdef str _what
     cdef bint _is_left
+    cdef unsigned long _holder      # with `_is_left`, the owner's get_ident(), which tells its greenlets apart
 
+    cdef bint _is_mine(self) except -1
     cdef int _check(self) except -1
     cdef bint _take(self, double timeout) except -1     # seconds; negative: for ever. Raises CalledWithin.
     cdef int _give_back(self) except -1

@@ -5,16 +5,24 @@ or write to it. With a plain lock such a call waits for its own thread, for ever
 
 Both are taken, waited for and let go without an instruction of Python in between: no exception of a signal handler
 comes between having a lock and knowing of it.
+
+All of them work between the system's threads and greenlets, whatever gevent has patched.
 """
 import _thread
+import os
+import sys
 import threading
 
 from cpython.exc cimport PyErr_CheckSignals
-from libc.math cimport ceil
+from libc.errno cimport EMFILE, ENFILE
+from libc.math cimport INFINITY, ceil
+from libc.stdint cimport uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+from posix.unistd cimport close
 
 from kudu_storage._native.base.uninterrupted cimport close_window, open_window
 
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.errors import CalledWithin
 
 
@@ -31,10 +39,92 @@ cdef extern from "Python.h":
     void PyThread_release_lock(PyThread_type_lock) nogil
 
 
+cdef extern from "<sys/eventfd.h>":
+    int eventfd_write(int fd, uint64_t value)
+
+
+cdef double _POLL_S = 0.002
+cdef double _WAIT_S_MAX = 86_400
+
+
 cdef double _now() noexcept nogil:
     cdef timespec time
     clock_gettime(CLOCK_MONOTONIC, &time)
     return time.tv_sec + time.tv_nsec * 1e-9
+
+
+cpdef bint may_yield() except -1:
+    """Whether a wait of this thread must let other greenlets run. Threads that never run any wait in the kernel."""
+    return threads_are_greenlets() and (_thread.get_native_id() == os.getpid()
+                                        or sys.modules["greenlet"].getcurrent().parent is not None)
+
+
+cdef class Gate:
+    """It is closed until release(). One thread or greenlet may wait for that, and any other may release it.
+
+    gevent's own locks lose wake-ups between threads, and give each thread that waits for one an event loop.
+    """
+
+    cdef PyThread_type_lock _lock
+    cdef bint _is_open
+    cdef int _fd            # an eventfd, while a greenlet waits
+
+    def __cinit__(self):
+        self._fd = -1
+        self._lock = PyThread_allocate_lock()
+        if self._lock == NULL:
+            raise MemoryError
+        PyThread_acquire_lock_timed(self._lock, 0, 0)
+
+    def __dealloc__(self):
+        if self._lock != NULL:
+            PyThread_free_lock(self._lock)
+
+    cpdef release(self):
+        """Idempotent. It never waits, so a finalizer may call it."""
+        if not self._is_open:
+            self._is_open = True
+            PyThread_release_lock(self._lock)
+            if self._fd >= 0:
+                eventfd_write(self._fd, 1)
+
+    cpdef bint wait(self, timeout=None) except -1:
+        """Return whether it was released within so many seconds. A signal handler's exception ends the wait."""
+        cdef double end = INFINITY if timeout is None else _now() + timeout
+        cdef double left_s
+        cdef long long microseconds
+        while not self._is_open:
+            left_s = min(end - _now(), _WAIT_S_MAX)
+            if left_s <= 0:
+                break
+            if may_yield():
+                self._yield(left_s)
+                continue
+            microseconds = -1 if timeout is None else <long long>ceil(left_s * 1e6)
+            with nogil:
+                PyThread_acquire_lock_timed(self._lock, microseconds, 1)
+            if not self._is_open:
+                PyErr_CheckSignals()
+        return self._is_open
+
+    cdef _yield(self, double timeout_s):
+        import selectors  # The patched module has the selector that yields.
+        import time
+
+        try:
+            with selectors.DefaultSelector() as selector:
+                self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+                selector.register(self._fd, selectors.EVENT_READ)
+                if not self._is_open:
+                    selector.select(timeout_s)
+        except OSError as error:
+            if error.errno not in (EMFILE, ENFILE):
+                raise
+            time.sleep(min(timeout_s, _POLL_S))
+        finally:
+            if self._fd >= 0:
+                close(self._fd)
+                self._fd = -1
 
 
 cdef class StepLock:
@@ -45,7 +135,7 @@ cdef class StepLock:
         Args:
             what: is done under the lock, for the error: "a write to the tablet".
             held_long: a thread that waits for it is at the beginning of a step, and a handler's exception may end
-                that: the wait is a window (`interruptible`).
+                that: the wait is a window (`interruptible`). Greenlets take turns too, so its holder may yield.
         """
         self._lock = PyThread_allocate_lock()
         if self._lock == NULL:
@@ -59,8 +149,11 @@ cdef class StepLock:
                 PyThread_release_lock(self._lock)
             PyThread_free_lock(self._lock)
 
+    cdef bint _is_mine(self) except -1:
+        return self._owner == PyThread_get_thread_ident() and (not self._is_left or self._holder == _thread.get_ident())
+
     cdef int _check(self) except -1:
-        if self._owner == PyThread_get_thread_ident():
+        if self._is_mine():
             raise CalledWithin(f"called from within {self._what} of the same thread",
                                advice="make the call afterwards or from another thread, not from a finalizer")
         return 0
@@ -82,6 +175,11 @@ cdef class StepLock:
                 while status != PY_LOCK_ACQUIRED:
                     if timeout > 0:
                         microseconds = <long long>ceil(max(end - _now(), 0) * 1e6)
+                    if microseconds and self._is_left and may_yield():
+                        Gate().wait(_POLL_S)
+                        if PyThread_acquire_lock_timed(self._lock, 0, 0) == PY_LOCK_ACQUIRED:
+                            break
+                        continue
                     with nogil:
                         status = PyThread_acquire_lock_timed(self._lock, microseconds, 1)
                     if status == PY_LOCK_INTR:
@@ -92,6 +190,8 @@ cdef class StepLock:
                 if self._is_left:
                     close_window()
         self._owner = PyThread_get_thread_ident()
+        if self._is_left:
+            self._holder = _thread.get_ident()
         return True
 
     def acquire(self, bint blocking=True, double timeout=-1):
@@ -111,7 +211,7 @@ cdef class StepLock:
     @property
     def is_mine(self):
         """This thread has it."""
-        return self._owner == PyThread_get_thread_ident()
+        return self._is_mine()
 
     def check(self):
         """Raises CalledWithin if this thread has it."""
@@ -127,6 +227,9 @@ cdef class StepLock:
 class StepCondition(threading.Condition):
     """A threading.Condition that stays consistent if a signal handler raises in wait(), which is `interruptible`."""
 
+    def __init__(self):
+        super().__init__(_thread.RLock())
+
     def __enter__(self):
         return self._lock.__enter__()
 
@@ -137,18 +240,14 @@ class StepCondition(threading.Condition):
         """As threading.Condition.wait()."""
         if not self._is_owned():
             raise RuntimeError("cannot wait on un-acquired lock")
-        waiter = _thread.allocate_lock()
-        waiter.acquire()
+        cdef Gate waiter = Gate()
         self._waiters.append(waiter)
         saved = self._release_save()
         cdef bint woken = False
         try:
             open_window()
             try:
-                if timeout is None:
-                    woken = waiter.acquire()
-                else:
-                    woken = waiter.acquire(True, timeout) if timeout > 0 else waiter.acquire(False)
+                woken = waiter.wait(timeout)
             finally:
                 close_window()
         finally:
@@ -158,9 +257,34 @@ class StepCondition(threading.Condition):
         return woken
 
 
-class StepEvent(threading.Event):
-    """A threading.Event that stays consistent if a signal handler raises in wait()."""
+cdef class StepEvent:
+    """A threading.Event that cannot be cleared. wait() is `interruptible`, and a finalizer may call set()."""
 
-    def __init__(self):
-        super().__init__()
-        self._cond = StepCondition()
+    cdef bint _is_set
+    cdef list _gates
+
+    def __cinit__(self):
+        self._gates = []
+
+    def is_set(self):
+        return self._is_set
+
+    def set(self):
+        self._is_set = True
+        while self._gates:
+            (<Gate>self._gates.pop()).release()
+
+    def wait(self, timeout=None):
+        cdef Gate gate = Gate()
+        if self._is_set:
+            return True
+        self._gates.append(gate)
+        try:
+            open_window()
+            try:
+                return gate.wait(timeout)
+            finally:
+                close_window()
+        finally:
+            if not self._is_set:
+                self._gates.remove(gate)

@@ -8,9 +8,9 @@ E4  Ages are measured by a clock that does not follow the wall clock's jumps ahe
 """
 from __future__ import annotations
 
+import _thread
 import bisect
 import functools
-import threading
 import time
 from collections.abc import Iterator
 from typing import Any, Final
@@ -48,7 +48,7 @@ class Expiry:
         self.column_id, self.seconds = column_id, seconds
         self._leader = leader
         self._booted_s = wall_s() - elapsed_s()
-        self._counting = threading.RLock()      # Guards changes of the two counts.
+        self._counting = _thread.RLock()      # Guards changes of the two counts.
         self._row_count = self._pass_count = 0
         self._error: str | None = None
 

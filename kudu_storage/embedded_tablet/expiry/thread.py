@@ -4,46 +4,49 @@ The maintenance manager's thread cannot run them: like any writer, a pass may ha
 """
 from __future__ import annotations
 
-import contextlib
-import logging
-import threading
 import weakref
 from typing import Final
 
+from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.embedded_tablet.expiry.passes import Expiry
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
+from kudu_storage.process.deferred_logging import get_logger
+from kudu_storage.process.threads import Thread, current_thread
+from kudu_storage.process.weak_members import WeakMembers
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 INTERVAL_MIN_S: Final = 1.0
 INTERVAL_MAX_S: Final = 600.0
 _RETRY_S: Final = 10.0
 _TIMEOUT_S: Final = 10.0        # for memory and for the log, so that a stopped thread ends
 
 
-class ExpiryThread(threading.Thread):
+class ExpiryThread(Thread):
     """Runs a pass at once, and then at intervals of a tenth of the age, within the limits above."""
 
     def __init__(self, expiry: Expiry, tablet_id: str) -> None:
-        super().__init__(name="kudu-storage row expiry", daemon=True)
+        super().__init__(self._run, "kudu-storage row expiry")
         self.tablet_id = tablet_id
         self.is_ending = False
         self._expiry = weakref.ref(expiry)
         self._interval_s = min(max(expiry.seconds / 10, INTERVAL_MIN_S), INTERVAL_MAX_S)
         self._is_failing = False
-        self._pause = threading.Lock()      # Unlike setting an Event, releasing it cannot deadlock a finalizer.
-        self._pause.acquire()
+        self._pause = Gate()
+
+    def start(self) -> None:
+        super().start()
+        _threads.add(self)
 
     def end(self) -> None:
         """Let the thread end after its current batch. This does not wait."""
         self.is_ending = True
-        with contextlib.suppress(RuntimeError):     # It was released before.
-            self._pause.release()
+        self._pause.release()
 
-    def run(self) -> None:
+    def _run(self) -> None:
         while not self.is_ending and (expiry := self._expiry()) is not None:
             self._run_pass(expiry)
             del expiry
-            self._pause.acquire(timeout=min(self._interval_s, _RETRY_S) if self._is_failing else self._interval_s)
+            self._pause.wait(min(self._interval_s, _RETRY_S) if self._is_failing else self._interval_s)
 
     def _run_pass(self, expiry: Expiry) -> None:
         try:
@@ -60,15 +63,11 @@ class ExpiryThread(threading.Thread):
             error.__traceback__ = None      # A failed operation holds its error, and this cycle would hold the tablet.
 
 
-def is_expiry_thread() -> bool:
-    """Unlike threading.current_thread(), this does not register a thread that `threading` has not started."""
-    return any(isinstance(thread, ExpiryThread) and thread.ident == threading.get_ident()
-               for thread in threading.enumerate())
+_threads: WeakMembers[ExpiryThread] = WeakMembers()
 
 
 def wait_for_ending(tablet_id: str) -> None:
     """Before opening a tablet, wait until no pass holds an earlier instance that was dropped without close()."""
-    for thread in threading.enumerate():
-        if isinstance(thread, ExpiryThread) and thread.is_ending and thread.tablet_id == tablet_id \
-                and thread.ident != threading.get_ident():
+    for thread in _threads:
+        if thread.is_ending and thread.tablet_id == tablet_id and thread is not current_thread():
             thread.join()

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
-import logging
 import os
 import stat
 from collections.abc import Iterator
@@ -24,10 +23,11 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument
+from kudu_storage.process.deferred_logging import get_logger
 
 _CANNOT_EXCHANGE: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP})
 _LOCK_TRIES: Final = 10
-_log = logging.getLogger("kudu_storage")
+_log = get_logger("kudu_storage")
 
 
 def staging_path(path: str) -> str:

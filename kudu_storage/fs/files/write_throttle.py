@@ -22,6 +22,7 @@ from typing import Final
 from kudu_storage._native.base.cipher import FileCipher
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import KIB, MIB
+from kudu_storage.process import threads
 
 SLICE_BYTES_MIN: Final = 256 * KIB
 SLICE_BYTES_MAX: Final = 4 * MIB
@@ -35,7 +36,7 @@ class Pace:
     """The pacing state of one device. Threads share it without a lock, because a lost update costs only one pause."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic,
-                 sleep: Callable[[float], object] = time.sleep) -> None:
+                 sleep: Callable[[float], object] = threads.sleep) -> None:
         self._clock, self._sleep = clock, sleep
         # The durations of the latest slices. Only the shortest is used, so that a single stall has no effect.
         self._took_s = (0.0,) * _SLICES_REMEMBERED

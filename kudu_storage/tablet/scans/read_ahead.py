@@ -10,12 +10,13 @@ May not touch: stores, files. It is given iterators.
 """
 from __future__ import annotations
 
-import threading
+import _thread
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
 from kudu_storage._native.base.step_lock import StepCondition
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.process.threads import Thread
 
 Source = Callable[[], Iterator[ColumnBlock]]
 ROOM_GROUPS = 3         # for each thread: one being taken, one ready, one that is put
@@ -101,7 +102,7 @@ class _WorkQueue:
     """Hands out items to several threads, each item once."""
 
     def __init__(self, sources: Sequence[Source]) -> None:
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._sources = iter(sources)
 
     def __iter__(self) -> Iterator[Source]:
@@ -112,10 +113,10 @@ class _WorkQueue:
             return next(self._sources)
 
 
-def _start(workers: list[threading.Thread], work: Callable[[], None], count: int) -> None:
+def _start(workers: list[Thread], work: Callable[[], None], count: int) -> None:
     """Add each thread to `workers` as it starts, so that the caller can join it if a later one fails to start."""
     for _ in range(count):
-        thread = threading.Thread(target=work, name="kudu-storage scan", daemon=True)
+        thread = Thread(work, "kudu-storage scan")
         thread.start()
         workers.append(thread)
 
@@ -129,7 +130,7 @@ def in_any_order(sources: Sequence[Source], threads: int) -> Iterator[ColumnBloc
         return
     channel = Channel(count * ROOM_GROUPS, count)
     turns = _WorkQueue(sources)
-    workers: list[threading.Thread] = []
+    workers: list[Thread] = []
     try:
         _start(workers, lambda: channel.fill(turns), count)
         while (block := channel.take()) is not None:
@@ -149,11 +150,11 @@ class ReadAhead:
     def __init__(self, sources: Sequence[Source], threads: int) -> None:
         self._sources = sources
         self._threads = min(threads, len(sources))
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._next = 0                                          # under the lock: the next source that no thread has
         self._channels: dict[int, Channel | None] = {}          # under it: those begun; None: by the taker
         self._closed = False
-        self._workers: list[threading.Thread] = []
+        self._workers: list[Thread] = []
 
     def iterators(self) -> list[Iterator[ColumnBlock]]:
         return [self._blocks(number) for number in range(len(self._sources))]

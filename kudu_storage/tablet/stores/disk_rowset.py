@@ -8,7 +8,7 @@ Thread-safe, but each scan and finder belongs to one thread. Calls block on the 
 """
 from __future__ import annotations
 
-import threading
+import _thread
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -74,7 +74,7 @@ class DiskRowSet:
         self._blocks = blocks
         self._schema = schema
         self._cache = cache
-        self._lock = threading.RLock()         # a signal handler may read, too
+        self._lock = _thread.RLock()         # a signal handler may read, too
         self._column_blocks: dict[int, int] = {c.column_id: c.block.id for c in message.columns}
         # Open files by block id: those of the rowset before this one serve on.
         self._files: dict[int, CFileReader] = {} if before is None else dict(before._files)

@@ -5,10 +5,10 @@ E2  A manual session never sends by itself. It is not flushed if an exception le
 """
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.process_end import at_process_end
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
@@ -16,7 +16,7 @@ from kudu_storage.table.operations import FlushMode
 if TYPE_CHECKING:
     from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 _PROGRAM_ENDED: Final = "the program ended before flush() or close()"
 
 

@@ -12,13 +12,14 @@ N3  Closing the tablet flushes its sessions, and so does interpreter exit. Opera
     in a session that was dropped or left by an exception, are counted in an exception or a log message.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait.
+N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
+    batch is then unsent again, as one that waits for a transaction is in the owner.
 
 Threads may share a session.
 """
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -37,12 +38,14 @@ from kudu_storage.errors import (
     LogBackpressure,
     MemoryBackpressure,
     NoSpace,
+    RequestWithdrawn,
     RowError,
     RowErrors,
     RowInvalid,
     SchemaMismatch,
     SessionFull,
 )
+from kudu_storage.process.threads import Timer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import KINDS, FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
@@ -66,10 +69,11 @@ class _Sent:
     operation: InFlight
     batch: RowBatch
     kinds: list[int]
+    is_discarded: bool = False      # It is dropped if it turns out to be withdrawn.
 
     @property
     def is_lost(self) -> bool:
-        """Whether the batch was lost for lack of space, and is not in the log."""
+        """Whether the batch was lost for lack of space or withdrawn, and is not in the log."""
         return self.operation.is_lost
 
 
@@ -93,7 +97,7 @@ class Session:
         self._unreported = 0                            # rows refused that no flush has raised yet
         self._fresh: list[RowError] = []                # of those, as many as `error_limit`
         self._failure: KuduStorageError | None = None   # of a flush in the background
-        self._timer: threading.Timer | None = None
+        self._timer: Timer | None = None
         self._closed = False
         self._mode = _mode(flush_mode)
         note_open(self)
@@ -209,8 +213,7 @@ class Session:
                 self._require_open()
                 self._raise_failure()
                 self._seal()
-            self._send(timeout)
-            self._complete_all(timeout)
+            self._write_sealed(timeout)
             self._raise_row_errors()
 
     async def flush_async(self) -> None:
@@ -223,6 +226,14 @@ class Session:
             self._require_open()
             self._raise_failure()
             self._seal()
+        while True:
+            with contextlib.suppress(RequestWithdrawn):     # N5
+                await self._write_sealed_async()
+                break
+        with uninterrupted:
+            self._raise_row_errors()
+
+    async def _write_sealed_async(self) -> None:
         while self._sealed:
             self._leader.wait_for_room(0)
             try:
@@ -240,8 +251,6 @@ class Session:
                 await sent.operation.token
             with uninterrupted:
                 self._complete(sent)
-        with uninterrupted:
-            self._raise_row_errors()
 
     def discard(self) -> int:
         """Drop the buffered operations, and return their number. Those that were sent to the log are not affected."""
@@ -252,6 +261,8 @@ class Session:
             count = self._unsent_count
             self._held_bytes -= sum(batch.size_bytes for batch, _ in self._sealed)
             self._sealed.clear()
+            for sent in self._sent:
+                sent.is_discarded = True
         return count
 
     def has_pending_operations(self) -> bool:
@@ -370,6 +381,12 @@ class Session:
             if self._mode == "background":
                 self._send(None)
 
+    def _write_sealed(self, timeout: float | None) -> None:
+        while True:
+            with contextlib.suppress(RequestWithdrawn):     # N5
+                self._send(timeout)
+                return self._complete_all(timeout)
+
     def _send(self, timeout: float | None) -> None:
         while self._sealed:
             if not self._leader.has_room:
@@ -381,7 +398,8 @@ class Session:
                 with interruptible:
                     self._leader.wait_oldest(timeout)
             if self._mode == "background":
-                self._collect(timeout)
+                with contextlib.suppress(RequestWithdrawn):
+                    self._collect(timeout)
 
     def _send_one(self) -> None:
         """Send the oldest unsent batch, if there is one: another thread may have flushed this session meanwhile."""
@@ -394,7 +412,7 @@ class Session:
             last = self._sent[-1].operation if self._sent else None
             try:
                 operation = self._leader.append(batch, last)
-            except NoSpace:
+            except (NoSpace, RequestWithdrawn):
                 if last is None or not last.is_lost:
                     raise
                 self._take_back_lost()      # it was lost just now: again from there on
@@ -466,7 +484,11 @@ class Session:
     def _take_back_lost(self) -> None:
         """Requeue a batch lost for lack of space, and those after it (stores/ports.K1). The caller holds the lock."""
         lost = [sent for sent in self._sent if sent.is_lost]
-        self._sealed.extendleft((sent.batch, sent.kinds) for sent in reversed(lost))
+        for sent in reversed(lost):
+            if sent.is_discarded and isinstance(sent.operation.error, RequestWithdrawn):
+                self._held_bytes -= sent.batch.size_bytes
+            else:
+                self._sealed.appendleft((sent.batch, sent.kinds))
         self._sent = deque(sent for sent in self._sent if sent not in lost)
 
     def _note_errors(self, errors: list[RowError], count: int) -> None:
@@ -490,10 +512,9 @@ class Session:
             with self._lock:
                 if self._timer is not None or self._closed:
                     return
-                timer = self._timer = threading.Timer(self._interval, self._flush_in_background)
-            timer.daemon = True
+                timer = self._timer = Timer(self._interval, self._flush_in_background, "kudu-storage session")
             try:
-                timer.start()       # it waits for the thread (N4), and under gevent other greenlets run meanwhile
+                timer.start()       # it waits for the thread (N4)
             except RuntimeError:    # no thread starts while the interpreter ends; the session is flushed then
                 self._timer = None
 
@@ -513,8 +534,7 @@ class Session:
                 if self._closed or self._leader.rows.closed:
                     return
                 self._seal()
-            self._send(None)
-            self._complete_all(None)
+            self._write_sealed(None)
         except KuduStorageError as error:
             self._failure = error               # for the next flush()
         finally:

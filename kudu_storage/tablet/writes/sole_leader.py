@@ -52,9 +52,9 @@ from kudu_storage.errors import (
     TabletFailed,
     TransactionAborted,
     Unsupported,
-    WaitTimeout,
 )
 from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.threads import sleep
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, version_column_id
@@ -64,6 +64,7 @@ from kudu_storage.tablet.stores.ports import LogSink, MemoryBudget, Token
 from kudu_storage.tablet.stores.rows import Columns, TabletRows
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op, no_op_commit
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+from kudu_storage.tablet.writes.pauses import Pause
 from kudu_storage.tablet.writes.resolver import Resolver
 
 # A tablet reports its memory and log size to the scheduler after each MiB appended.
@@ -83,15 +84,6 @@ class Alteration:
     change: SchemaChange
     record: Callable[[SchemaChange], object]
     new_memory_id: Callable[[], int]
-
-
-@dataclass(slots=True, eq=False)
-class Pause:
-    """A time in which only its holder appends. The last two fields change under the leader's `_order`."""
-
-    thread: int | None                  # None for a transaction, which may be another process's
-    is_over: bool = False
-    ended: StepEvent | None = None      # made by the first thread that waits
 
 
 @dataclass(slots=True, eq=False)
@@ -370,10 +362,8 @@ class SoleLeader:
         with uninterrupted, self._order:
             if quiet.is_over:
                 return
-            ended = quiet.ended = quiet.ended or StepEvent()
-        if not ended.wait(timeout):
-            raise WaitTimeout("a transaction is still open on the tablet" if quiet.thread is None
-                              else "the tablet's schema is still being changed, or rows are still being expired")
+            quiet.ended = quiet.ended or StepEvent()
+        quiet.wait(self.rows.tablet_id, timeout)
 
     def oldest(self) -> InFlight | None:
         try:
@@ -487,6 +477,12 @@ class SoleLeader:
         """Whether appends are currently blocked."""
         return self._quiet is not None
 
+    @property
+    def transaction(self) -> Pause | None:
+        """The pause of the open transaction, if there is one."""
+        pause = self._quiet
+        return pause if pause is not None and pause.thread is None else None
+
     @contextlib.contextmanager
     def quiesced(self, timeout: float | None = None) -> Iterator[None]:
         """Apply everything appended so far, and block further appends for the duration of the block.
@@ -506,12 +502,12 @@ class SoleLeader:
         self.rows.require_own()
         deadline = None if timeout is None else time.monotonic() + timeout
         if self._has_woken and self._quiet is None and pause.thread is None:
-            time.sleep(HEAD_START_S)
+            sleep(HEAD_START_S)
         while True:
             with self._order:
                 self.require_paused(pause)
                 if (other := self._quiet) is None:
-                    self._quiet = pause
+                    self._quiet, pause.began = pause, time.monotonic()
                     break
             with interruptible:
                 self._wait_for_end(other, _left(deadline), own=pause)

@@ -26,7 +26,8 @@ from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.scans.scanner import BATCH_ROWS
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
 from kudu_storage.tablet.stores.view import View
-from kudu_storage.tablet.writes.sole_leader import InFlight, Pause, SoleLeader
+from kudu_storage.tablet.writes.pauses import Pause
+from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
 
 # The operation must also fit into an RPC, if the tablet is replicated later.
 TRANSACTION_BYTES_MAX: Final = 16 * MIB
@@ -38,10 +39,12 @@ class StagedWrite:
     _decision: Decision
     _batch: RowBatch
 
-    def __init__(self, leader: SoleLeader, reader_of: Callable[[View], PointReader]) -> None:
+    def __init__(self, leader: SoleLeader, reader_of: Callable[[View], PointReader],
+                 process: int | None = None) -> None:
+        """`process` runs the transaction, if that is not this one."""
         self._leader = leader
         self._reader_of = reader_of
-        self._pause = Pause(None)
+        self._pause = Pause(None, process)
 
     def begin(self, timeout: float | None) -> Schema:
         """Wait for other writers (X1), and return the schema."""

@@ -17,7 +17,6 @@ import contextlib
 import copy
 import errno
 import functools
-import logging
 import math
 import os
 import time
@@ -30,6 +29,7 @@ from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import DiskError, InternalError, InvalidArgument, KuduStorageError, LogClosed, WaitTimeout
 from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
@@ -42,7 +42,7 @@ from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 from kudu_storage.wal.retention import ArchiveFacts
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 PATIENCE_S: Final = 10.0        # how long close() waits for a store that makes no progress
 _SLOW_FAILURE_S: Final = 1.0
 _RETRY_FIRST_S: Final = 0.25

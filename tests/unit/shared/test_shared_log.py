@@ -28,7 +28,7 @@ from kudu_storage.errors import (
     WaitTimeout,
 )
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
-from kudu_storage.shared import link
+from kudu_storage.shared import election
 from kudu_storage.wal.log_batches import entry_bytes
 
 SMALL = {"segment_size": "16KiB", "compression": "none"}
@@ -80,6 +80,8 @@ def use_everything(log):
     with log.consumer("mail", from_index=8, timeout=0) as mail:
         yield next(mail).index, mail.commit(), log.consumers(), log.stats()["consumers"]
     yield log.backup(f"{log.path}.backup").last, asyncio.run(log.abackup(f"{log.path}.backup")).copied_bytes
+    log.reset_consumer("mail", 2)
+    yield log.consumers(), outcome_of(lambda: log.reset_consumer("mail", 99))
     log.truncate_after(7)
     log.drop_consumer("mail")
     for _ in range(4):
@@ -129,7 +131,7 @@ def test_an_opening_that_does_not_fit_the_owners_is_refused(path, owner):
 
 
 def test_another_protocol_version_is_refused(path, owner, monkeypatch):
-    monkeypatch.setattr(link, "PROTOCOL_VERSION", 0)
+    monkeypatch.setattr(election, "PROTOCOL_VERSION", 0)
     with pytest.raises(Unsupported, match="incompatible release"):
         Log.open(path, shared=True)
 

@@ -77,7 +77,8 @@ def use_everything(tablet):
     yield outcome_of(session.flush)
     yield tablet.get(2), tablet.get({"id": 2}, at=before), tablet.get_many([1, 6]), tablet.contains(6)
     tablet.flush(), tablet.refresh(), tablet.set_history_seconds(3600), tablet.compact()
-    yield tablet.count(), tablet.count(before), tablet.checksum(), tablet.table_name, sorted(tablet.stats())
+    yield tablet.count(), tablet.count(before), tablet.checksum(), tablet.table_name
+    yield tablet.stats().keys() - {"sharing"}
     yield tablet.log.last.index, [entry.index for entry in tablet.log.read()][-1]
     yield sorted(tablet.scanner().add_predicate(tablet.target["id"] > 100).read_all_tuples()), tablet.schema.names
     yield tablet.scanner().set_diff(before).read_all_tuples(), tablet.scanner().set_snapshot(before).count()

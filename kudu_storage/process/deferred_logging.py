@@ -1,0 +1,73 @@
+"""Loggers whose handlers never run in a thread that others wait for.
+
+A handler is the program's code. It may block, or write to the very log or tablet that the record is about. So the
+records of background threads (threads.py) are handled by a thread that does nothing else.
+"""
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections import deque
+from typing import Final
+
+from kudu_storage.process.forks import after_fork_in_child
+from kudu_storage.process.process_end import at_process_end
+from kudu_storage.process.threads import is_background_thread, new_lock, start_thread
+
+DEFERRED: Final = {"is_deferred": True}
+"""As the `extra` of a record, it defers that one in any thread."""
+
+_RECORDS_MAX: Final = 1000      # While a handler is blocked, older ones are dropped.
+_EXIT_WAIT_S: Final = 1.0
+
+
+class _Backlog:
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self._records: deque[logging.LogRecord] = deque(maxlen=_RECORDS_MAX)
+        self._handling = new_lock()     # Its holder has started the thread, which releases it.
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        is_deferred = getattr(record, "is_deferred", None)
+        if not (is_background_thread() if is_deferred is None else is_deferred):
+            return True
+        record.is_deferred = False
+        self._records.append(record)
+        self._start()
+        return False
+
+    def finish(self) -> None:
+        """Handle what is left when the process ends."""
+        if self._handling.acquire(timeout=_EXIT_WAIT_S):
+            self._handle_all()
+
+    def _start(self) -> None:
+        if self._records and self._handling.acquire(blocking=False):
+            try:
+                start_thread(self._handle_all)
+            except (RuntimeError, MemoryError):     # The next record, or the process's end, tries again.
+                self._handling.release()
+
+    def _handle_all(self) -> None:
+        try:
+            with contextlib.suppress(IndexError):
+                while True:
+                    record = self._records.popleft()
+                    logging.getLogger(record.name).handle(record)
+        finally:
+            self._handling.release()
+            self._start()
+
+
+def get_logger(name: str) -> logging.Logger:
+    """Like logging.getLogger(), for a module that logs in background threads."""
+    logger = logging.getLogger(name)
+    logger.addFilter(_backlog)
+    return logger
+
+
+_backlog: Final = _Backlog()
+after_fork_in_child(_backlog.reset)
+at_process_end(flush=_backlog.finish, end=_backlog.finish)

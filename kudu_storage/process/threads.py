@@ -1,0 +1,111 @@
+"""The package's background threads, which are the operating system's, whatever gevent has patched.
+
+A greenlet would stand still in a process that never runs gevent's loop, such as gunicorn's master, would hold up that
+loop during disk I/O, and would go on in a forked child. These threads must not wait for anything of gevent's, so they
+share only `_thread.RLock`s and the locks of step_lock.pyx with the program. A program does not wait for them at exit.
+"""
+from __future__ import annotations
+
+import _thread
+import os
+import sys
+import threading
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any
+
+from kudu_storage._native.base.step_lock import Gate, StepEvent
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage.process.forks import after_fork_in_child
+
+_running: dict[int, Thread | None] = {}     # by the system's identifier
+after_fork_in_child(_running.clear)
+
+
+def original(module: ModuleType, name: str) -> Any:
+    """Return a function of the standard library as it was before gevent replaced it."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(module, name) if monkey is None else monkey.get_original(module.__name__, name)
+
+
+def new_lock() -> _thread.LockType:
+    """Return a lock that is not reentrant, and that no greenlet holds while it yields."""
+    lock: _thread.LockType = original(_thread, "allocate_lock")()
+    return lock
+
+
+def sleep(seconds: float) -> None:
+    """Unlike time.sleep(), this yields only in a thread that runs greenlets."""
+    Gate().wait(seconds)
+
+
+def start_thread(function: Callable[[], object]) -> None:
+    """Unlike Thread.start(), this does not wait, so a finalizer or a lock's holder may call it. Raises RuntimeError."""
+    original(_thread, "start_new_thread")(_run, (function, None))
+
+
+def is_background_thread() -> bool:
+    """Return whether this module has started the current thread."""
+    return _ident() in _running
+
+
+def current_thread() -> Thread | None:
+    return _running.get(_ident())
+
+
+class Thread:
+    """Like a daemon `threading.Thread`, which it is unless gevent has patched those."""
+
+    def __init__(self, target: Callable[[], object], name: str) -> None:
+        self._target: Callable[[], object] | None = target
+        self._name = name
+        self._ended = StepEvent()
+        self._thread: threading.Thread | None = None
+        self._pid = os.getpid()
+
+    def start(self) -> None:
+        """Raises RuntimeError."""
+        arguments, self._target = (self._target, self), None
+        if threads_are_greenlets():
+            original(_thread, "start_new_thread")(_run, arguments)
+        else:
+            self._thread = threading.Thread(target=_run, args=arguments, name=self._name, daemon=True)
+            self._thread.start()
+
+    def is_alive(self) -> bool:
+        if self._thread is not None:
+            return self._thread.is_alive()
+        return self._pid == os.getpid() and not self._ended.is_set()
+
+    def join(self, timeout: float | None = None) -> None:
+        if self._thread is not None:
+            self._thread.join(timeout)
+        elif self.is_alive():
+            self._ended.wait(timeout)
+
+
+class Timer(Thread):
+    """Like a daemon `threading.Timer`."""
+
+    def __init__(self, interval_s: float, function: Callable[[], object], name: str) -> None:
+        cancelled = self._cancelled = Gate()
+        super().__init__(lambda: cancelled.wait(interval_s) or function(), name)
+
+    def cancel(self) -> None:
+        self._cancelled.release()
+
+
+def _ident() -> int:
+    return int(original(_thread, "get_ident")())
+
+
+def _run(function: Callable[[], object], thread: Thread | None) -> None:
+    ident = _ident()
+    _running[ident] = thread
+    try:
+        function()
+    finally:
+        del function        # What it holds is released before join() returns.
+        _running.pop(ident, None)
+        if thread is not None:
+            thread._ended.set()

@@ -1,0 +1,65 @@
+"""Gives a shared directory's socket the directory's write permissions, so that the kernel decides who may connect."""
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import struct
+from typing import Final, NamedTuple, Self
+
+_ACL: Final = "system.posix_acl_access"
+_ACL_HEADER_BYTES: Final = 4
+_ACL_ENTRY: Final = struct.Struct("<HHI")       # a tag, permissions, and the id of a user or group
+_OWNING_USER, _OWNING_GROUP, _OTHERS = 0x01, 0x04, 0x20
+_WRITE: Final = 2
+
+
+class Rights(NamedTuple):
+    """A directory's owners, its mode, and its POSIX access control list, which is empty if it has none."""
+
+    user: int
+    group: int
+    mode: int
+    acl: bytes
+
+    @classmethod
+    def of(cls, directory: str) -> Self:
+        """Raises OSError."""
+        found, acl = os.stat(directory), b""
+        with contextlib.suppress(OSError):
+            acl = os.getxattr(directory, _ACL)
+        return cls(found.st_uid, found.st_gid, found.st_mode, acl)
+
+    def admit_writers(self, address: str) -> None:
+        """Where a socket cannot have the same rights, it gets fewer. Raises OSError."""
+        has_group = True
+        try:
+            os.chown(address, self.user if os.geteuid() == 0 else -1, self.group, follow_symlinks=False)
+        except OSError:
+            has_group = False
+        fd = os.open(address, os.O_PATH | os.O_NOFOLLOW)
+        try:
+            socket = f"/proc/self/fd/{fd}"      # Its name could be replaced by a link.
+            with contextlib.suppress(OSError):
+                os.removexattr(socket, _ACL)    # It may have inherited the directory's default.
+            os.chmod(socket, self._socket_mode(has_group))
+            if self.acl:
+                with contextlib.suppress(OSError):
+                    os.setxattr(socket, _ACL, self._socket_acl(has_group))
+        finally:
+            os.close(fd)
+
+    def _socket_mode(self, has_group: bool) -> int:
+        if self.acl:        # The bits of the group are then the mask, and an entry may deny what others may do.
+            return stat.S_IWUSR
+        shared = self.mode & (stat.S_IWGRP | stat.S_IWOTH)
+        return stat.S_IWUSR | (shared if has_group or shared & stat.S_IWOTH else 0)
+
+    def _socket_acl(self, has_group: bool) -> bytes:
+        entries = list(_ACL_ENTRY.iter_unpack(self.acl[_ACL_HEADER_BYTES:]))
+        replaced = {_OWNING_USER: _WRITE}
+        if not has_group:       # Members of the directory's group count as others then.
+            least = min(permissions & _WRITE for tag, permissions, _ in entries if tag in (_OWNING_GROUP, _OTHERS))
+            replaced |= {_OWNING_GROUP: least, _OTHERS: least}
+        return self.acl[:_ACL_HEADER_BYTES] + b"".join(
+            _ACL_ENTRY.pack(tag, replaced.get(tag, permissions & _WRITE), who) for tag, permissions, who in entries)

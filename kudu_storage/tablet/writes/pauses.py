@@ -1,0 +1,48 @@
+"""Pauses: the times in which a transaction, a schema change or the expiry of rows has a tablet's writes to itself."""
+from __future__ import annotations
+
+import os
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from kudu_storage._native.base.step_lock import StepEvent
+from kudu_storage.errors import WaitTimeout
+from kudu_storage.process.deferred_logging import DEFERRED, get_logger
+
+LONG_WAIT_S: Final = 5.0
+"""After this time, a wait without a timeout logs what it waits for."""
+
+_log = get_logger(__name__)
+
+
+@dataclass(slots=True, eq=False)
+class Pause:
+    """A time in which only its holder appends. The last three fields change under the leader's `_order`."""
+
+    thread: int | None                  # None for a transaction, which may be another process's
+    guest: int | None = None            # that process
+    began: float = 0.0
+    is_over: bool = False
+    ended: StepEvent | None = None      # made by the first thread that waits
+
+    @property
+    def process(self) -> int:
+        return os.getpid() if self.guest is None else self.guest
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self.began
+
+    def wait(self, tablet_id: str, timeout: float | None) -> None:
+        """Wait for `ended`. Raises WaitTimeout."""
+        assert self.ended is not None
+        if self.ended.wait(LONG_WAIT_S if timeout is None else timeout):
+            return
+        if timeout is not None:
+            raise WaitTimeout("a transaction is still open on the tablet" if self.thread is None
+                              else "the tablet's schema is still being changed, or rows are still being expired")
+        if self.thread is None:
+            _log.warning("tablet %s: a write waits for a transaction that process %d has had open for %.0f s",
+                         tablet_id, self.process, self.seconds, extra=DEFERRED)
+        self.ended.wait()
