@@ -5,7 +5,7 @@
 Each process writes one entry of 256 random bytes and waits until it is synced, again and again. SQLite inserts a row in
 a transaction of its own, with `synchronous=FULL` and a busy timeout. Each side must hold as many entries afterwards as
 its processes have counted. A second table compares one process with and without `shared=True`, and a third gives the
-longest pause of a guest whose owner is killed.
+longest pause of a guest whose owner is killed. For a tablet, a fourth compares a guest's `get()` with the owner's.
 """
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ from kudu_storage import Log, Tablet
 from kudu_storage.client import binary, int64, schema_builder
 
 ENTRY = random.Random(1).randbytes(256)
+LOOKED_UP_ROWS = 1000
 FORK = multiprocessing.get_context("fork")
 Write = Callable[[], object]
 
@@ -40,12 +41,16 @@ def log_writer(directory: str, *, shared: bool = True) -> Iterator[tuple[Write, 
         yield lambda: log.append(ENTRY).wait(), lambda: log.last.index
 
 
-@contextlib.contextmanager
-def tablet_writer(directory: str, *, shared: bool = True) -> Iterator[tuple[Write, Callable[[], int]]]:
+def open_tablet(directory: str, *, shared: bool = True) -> Tablet:
     builder = schema_builder()
     builder.add_column("id").type(int64).nullable(False).primary_key()
     builder.add_column("entry", binary)
-    with Tablet.open(directory, create=builder.build(), shared=shared) as tablet:
+    return Tablet.open(directory, create=builder.build(), shared=shared)
+
+
+@contextlib.contextmanager
+def tablet_writer(directory: str, *, shared: bool = True) -> Iterator[tuple[Write, Callable[[], int]]]:
+    with open_tablet(directory, shared=shared) as tablet:
         session = tablet.new_session("sync")
         yield lambda: session.apply(tablet.new_insert((random.getrandbits(63), ENTRY))), tablet.count
 
@@ -116,6 +121,24 @@ def takeover(writer: Any, seconds: float, parent: Path | None) -> Figures:
     return {"pause, ms": pause_s * 1e3}
 
 
+def time_lookups(tablet: Tablet, seconds: float) -> Figures:
+    count, began = 0, time.perf_counter()
+    while time.perf_counter() < began + seconds:
+        for key in range(LOOKED_UP_ROWS):
+            assert tablet.get(key) is not None
+        count += LOOKED_UP_ROWS
+    return {"get(), us": (time.perf_counter() - began) / count * 1e6}
+
+
+def compare_lookups(rounds: int, seconds: float, parent: Path | None) -> None:
+    with tempfile.TemporaryDirectory(dir=parent) as directory, open_tablet(directory) as tablet, FORK.Pool(1) as guest:
+        with tablet.new_session() as session:
+            for key in range(LOOKED_UP_ROWS):
+                session.apply(tablet.new_insert((key, ENTRY)))
+        found = [(guest.apply(time_lookups, (tablet, seconds)), time_lookups(tablet, seconds)) for _ in range(rounds)]
+    print_rounds("tablet, lookups", {"guest": [pair[0] for pair in found], "owner": [pair[1] for pair in found]})
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7)
@@ -136,6 +159,8 @@ def main() -> None:
             compare(f"{name}, one process", 1, shared=writer, unshared=functools.partial(writer, shared=False))
             print_rounds(f"{name}, the owner is killed",
                          {"ours": [takeover(writer, given.seconds, given.dir) for _ in range(given.rounds)]})
+    if given.only != "log":
+        compare_lookups(given.rounds, given.seconds, given.dir)
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
 
 _CHUNK_BYTES = 1 << 20
+_OWNER_TIMEOUT_S = 2.0
 
 
 @click.group("fs", cls=FlagGroup)
@@ -89,6 +90,24 @@ def update_dirs(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_me
         click.echo(f"added {root}")
     with open_tenant(roots) as tenant:
         leave_lost_directories(roots, tenant)
+
+
+@fs.command()
+@click.argument("directory", type=click.Path(exists=True, file_okay=False))
+@click.option("--format", "form", type=click.Choice(["text", "json"]), default="text", show_default=True,
+              help="Output format.")
+def owner(directory: str, form: str) -> None:
+    """Show which process owns a directory that is open with shared=True, its guests, and open transactions.
+
+    Exits with 1 if the owner does not respond within two seconds.
+    """
+    import json
+
+    from kudu_storage.shared.status import ask_owner, status_lines
+
+    status = ask_owner(directory, _OWNER_TIMEOUT_S)
+    click.echo(json.dumps(status._asdict(), indent=2) if form == "json" else "\n".join(status_lines(directory, status)))
+    sys.exit(1 if status.is_shared and not status.is_responding else 0)
 
 
 @fs.command()

@@ -111,7 +111,7 @@ class SharedLog(Log):
     def path(self) -> str:
         return self._given_path
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
         return open_shared, (self.path, self._options, self._membership.arguments_to_pickle(), None, self._path)
 
     @property

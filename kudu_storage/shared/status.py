@@ -4,7 +4,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,28 +16,44 @@ from kudu_storage.shared.messages import REQUEST, RESULT, decode, encode
 
 
 class DirectoryStatus(NamedTuple):
-    """What an owner has said of itself.
+    """What is known of a directory's owner.
 
     Attributes:
-        is_responding: It has responded in time.
+        owner: Its process id, if this process can see it.
         services: Service.status() for each log or tablet. An owner of release 0.4 names none.
     """
 
+    is_shared: bool
     is_responding: bool
+    owner: int | None
     services: Mapping[str, Mapping[str, Any]]
 
 
-def ask_owner(directory: str, timeout_s: float) -> DirectoryStatus | None:
-    """Return None if no process owns the directory. Raises DiskError or OSError."""
+def ask_owner(directory: str, timeout_s: float) -> DirectoryStatus:
+    """Raises DiskError or OSError."""
+    pid, until = owner_pid(directory), time.monotonic() + timeout_s
     if (sock := sockets.connect(directory)) is None:
-        return None if owner_pid(directory) is None else DirectoryStatus(False, {})
-    until = time.monotonic() + timeout_s
+        return DirectoryStatus(pid is not None, False, pid, {})
     with contextlib.closing(Connection(sock)) as connection:
         connection.send(message(REQUEST, 1, encode(("status", ()))))
         while (left_s := until - time.monotonic()) > 0 and (messages := connection.receive(left_s)) is not None:
             for kind, _, body in messages:
-                return DirectoryStatus(True, decode(body) if kind == RESULT else {})
-    return DirectoryStatus(False, {})
+                return DirectoryStatus(True, True, pid, decode(body) if kind == RESULT else {})
+    return DirectoryStatus(True, False, pid, {})
+
+
+def status_lines(directory: str, status: DirectoryStatus) -> Iterator[str]:
+    if not status.is_shared:
+        yield "No process has the directory open with shared=True."
+    elif not status.is_responding:
+        yield f"Guests wait for {owner_text(directory)}."
+    else:
+        yield f"The owner is {f'process {status.owner}' if status.owner else 'a process in another container'}."
+    for service in status.services.values():
+        name = f"Table {service['table']!r}" if "table" in service else "The log"
+        yield f"{name} has these processes as guests: {', '.join(map(str, service['guests'])) or 'none'}."
+        if (transaction := transaction_text(service)) is not None:
+            yield f"Its writers wait for {transaction}."
 
 
 def owner_pid(directory: str) -> int | None:

@@ -277,7 +277,7 @@ refuse(SharedTablet, methods=("hold_files",), properties=("maintenance", "mainta
 
 
 class _LogOfTablet(SharedLog):
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
         return getattr, (vars(self)["_shared_tablet"], "log")
 
     def _close(self, left_by: str | None) -> None:

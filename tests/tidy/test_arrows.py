@@ -42,7 +42,7 @@ ARROWS = {
         "admin": "_native table rpc client",
         "backup": "_native table object_stores fs changes client admin",
         "cli": "_native table query row_files fs wal cfile tablet tablet_copy_files replay embedded_tablet directories "
-               "changes object_stores rpc keys client admin backup embedded_backup",
+               "changes object_stores rpc keys client admin backup embedded_backup shared",
     },
     "consensus": {
         "raft": "",

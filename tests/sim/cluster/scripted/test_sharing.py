@@ -141,6 +141,23 @@ def replace_owner_of_paused_guest(machine, rng):
     guest.set_paused(False)
 
 
+def stop_at_work(machine, rng):
+    """Calls time out meanwhile, and are withdrawn. The process may be the owner, or may be taking over."""
+    process = machine.at_a_step()
+    note(f"{machine.processes[process]} is stopped")
+    machine.events.add("is_stopped", True)
+    process.set_paused(True)
+    time.sleep(rng.choice([0.05, 0.3, 0.8 * GRACE_S]))
+    if rng.random() < 0.4:
+        machine.kill(process)
+    else:
+        note(f"{machine.processes[process]} continues")
+        process.set_paused(False)
+    machine.start_missing()
+    machine.expect_progress()
+    machine.events.add("is_stopped", False)
+
+
 def fill_disk(machine, rng):
     """Space comes and goes, so that some writes of a pipeline fail and later ones succeed."""
     note("the disk is full")
@@ -176,7 +193,7 @@ def run_with_faults(machine, fault_count):
     machine.start_missing()
     machine.expect_progress()
     for fault in rng.choices([kill_at_work, close_at_work, kill_while_closing, replace_owner_of_paused_guest, fill_disk,
-                              cut_power], [6, 2, 1, 1, 2, 1], k=fault_count):
+                              cut_power, stop_at_work], [6, 2, 1, 1, 2, 1, 3], k=fault_count):
         fault(machine, rng)
         machine.start_missing()
         if rng.random() < 0.4:      # Otherwise the next fault might end a process that hangs.

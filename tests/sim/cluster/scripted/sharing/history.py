@@ -39,7 +39,7 @@ class History:
         self._names, self._indexes = {}, {}     # of all entries that were acknowledged or read
         self._gone = set()                      # readers and processes
         self._asked = {}
-        self._full_until_s = -math.inf
+        self._full_until_s = self._stopped_until_s = -math.inf
 
     # -- faults --------------------------------------------------------------------------------------------------------
     def disk_is_full(self, at_s, is_full):
@@ -47,6 +47,12 @@ class History:
 
     def failed(self, at_s, began_s, is_of_disk, text):
         assert is_of_disk and began_s < self._full_until_s, f"no fault explains this error at {at_s} s in {text}"
+
+    def is_stopped(self, at_s, is_stopped):
+        self._stopped_until_s = math.inf if is_stopped else at_s + _AFTERMATH_S
+
+    def timed_out(self, at_s, text):
+        assert at_s < self._stopped_until_s, f"no fault explains this timeout at {at_s} s in {text}"
 
     def leaving(self, at_s, reader_or_process):
         self._gone.add(reader_or_process)

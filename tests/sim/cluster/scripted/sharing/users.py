@@ -20,6 +20,8 @@ from kudu_storage.errors import (
     RowErrors,
     RowsNotWritten,
     TabletClosed,
+    TransactionAborted,
+    WaitTimeout,
 )
 from sim.cluster.processes import ProcessEnded
 from sim.cluster.scripted.sharing.events import Events
@@ -107,7 +109,9 @@ class User:
             if names and not isinstance(error, OutcomeUnknown):
                 self.events.add("refused", names)
             cause = error.__cause__ if isinstance(error, RowsNotWritten) else error
-            if not (self.is_closing.is_set() and isinstance(cause, LogClosed | TabletClosed | OutcomeUnknown)):
+            if isinstance(cause, WaitTimeout):
+                self.events.add("timed_out", f"{self.name}: {traceback.format_exc()}")
+            elif not (self.is_closing.is_set() and isinstance(cause, LogClosed | TabletClosed | OutcomeUnknown)):
                 self.events.add("failed", began_s, isinstance(cause, OSError | OutcomeUnknown),
                                 f"{self.name}: {traceback.format_exc()}")
             if self.shared is None:
@@ -208,7 +212,7 @@ class LogUser(User):
 class TabletUser(User):
     """A write that is applied twice fails with RowExists. Some repeat one row, and only that one must be rejected."""
 
-    _acknowledged_name = None
+    _acknowledged_name = _acknowledged_value = None
 
     @staticmethod
     def open(path, durability):
@@ -218,7 +222,7 @@ class TabletUser(User):
         return Tablet.open(path, create=builder.build(), shared=True, durability=durability)
 
     def tasks(self):
-        return [*((self.insert, writer) for writer in WRITERS), (self.scan,)]
+        return [*((self.insert, writer) for writer in WRITERS), (self.scan,), (self.overwrite,), (self.hold,)]
 
     def insert(self, writer):
         if not self.writes:
@@ -237,6 +241,28 @@ class TabletUser(User):
         finally:
             if session.discard() == len(names + repeated):      # It has kept those that are certainly not in the log.
                 self.events.add("refused", names)
+
+    def overwrite(self):
+        """Give up some writes of a row, and wait for another. No earlier one may replace that."""
+        tablet, key = self.shared, f"{self.name} overwritten"
+        if (value := self._acknowledged_value) is not None:
+            assert int(tablet.get(key)["filler"]) >= value, "a write that was given up has replaced a later one"
+        for timeout in [*self.rng.choices([0, 0.001, 0.02], k=self.rng.randint(0, 3)), None] * self.writes:
+            session, value = tablet.new_session(), next(self._numbers)
+            try:
+                session.apply(tablet.new_upsert({"name": key, "filler": str(value)}))
+                with contextlib.suppress(WaitTimeout):
+                    session.flush(timeout)
+                    self._acknowledged_value = value
+            finally:
+                session.end()
+
+    def hold(self):
+        """Make other writers wait. A transaction that was given up must not."""
+        if self.writes and self.rng.random() < 0.3:
+            with contextlib.suppress(WaitTimeout, TransactionAborted), \
+                    self.shared.transaction(timeout=self.rng.choice([0, 0.02, 1])):
+                time.sleep(self.rng.choice([0.002, 0.05]))
 
     def scan(self):
         if self.rng.random() < 0.2:
