@@ -13,11 +13,11 @@ from typing import Final
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.background.threads import sleep
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.process.threads import sleep
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.ports import ReadClock

@@ -9,9 +9,9 @@ import time
 from dataclasses import replace
 from typing import Final
 
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.maintenance.policies import Action, Policy, disk_bytes_of, possible_actions

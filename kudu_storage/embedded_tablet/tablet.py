@@ -22,6 +22,7 @@ from typing import Any, Literal
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.refusals import refuse
@@ -45,7 +46,6 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.fs.tenancy import Tenant, open_tenant
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import notice_fork
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history

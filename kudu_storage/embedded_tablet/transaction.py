@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage.background.threads import start_thread
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
-from kudu_storage.process.threads import start_thread
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record

@@ -23,12 +23,12 @@ from typing import Final
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepEvent, StepLock
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, KuduStorageError
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, DataDirectory
 from kudu_storage.fs.named_blocks import needed_elsewhere, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import after_fork_in_child
 
 _logger = get_logger("kudu_storage")

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
 from kudu_storage.process import own_process
-from kudu_storage.process.threads import original
+from kudu_storage.process.unpatched import original
 
 GRACE_S: Final = 5.0
 _LOOK_EVERY_S: Final = 0.1

@@ -25,7 +25,7 @@ class Call:
     Attributes:
         queued_bytes: Of an append, what it counts towards the limit of the queue.
         announcement: The last one that an owner has sent for the request.
-        is_withdrawn: Its caller has given it up (link.L5).
+        is_withdrawn: Its caller has given it up (shared/link.L5).
     """
 
     __slots__ = ("_link", "_value", "_wakers", "announcement", "error", "id", "is_done", "is_withdrawn", "name",

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage.process.threads import sleep, start_thread
+from kudu_storage.background.threads import sleep, start_thread
 from kudu_storage.shared._wire import receive_messages, send_numbers, send_some, shut_down
 from kudu_storage.shared.messages import ANNOUNCEMENT
 from kudu_storage.shared.sockets import Socket

@@ -5,9 +5,9 @@ import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
+from kudu_storage.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import DiskError, KuduStorageError
-from kudu_storage.process.threads import new_lock, sleep
 from kudu_storage.shared import sockets
 from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Connection

@@ -4,8 +4,8 @@ from __future__ import annotations
 import contextlib
 from typing import Any, Protocol
 
+from kudu_storage.background.threads import start_thread
 from kudu_storage.errors import InternalError, KuduStorageError, LogClosed, TabletClosed, Unsupported
-from kudu_storage.process.threads import start_thread
 from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.messages import ANNOUNCEMENT, ERROR, NUMBERS, PROTOCOL_VERSION, RESULT, decode, encode

@@ -17,9 +17,9 @@ import os
 from typing import Any, Final, Generic, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.threads import start_thread
 from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn
-from kudu_storage.process.deferred_logging import get_logger
-from kudu_storage.process.threads import start_thread
 from kudu_storage.shared._wire import message
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection

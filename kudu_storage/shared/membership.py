@@ -5,10 +5,10 @@ import sys
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from kudu_storage.background.threads import is_background_thread, start_thread
 from kudu_storage.errors import Unsupported, WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
 from kudu_storage.process.process_end import Finalizer, at_worker_end
-from kudu_storage.process.threads import is_background_thread, start_thread
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.shared.link import Link
 from kudu_storage.shared.service import Arguments, Service

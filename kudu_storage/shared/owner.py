@@ -21,10 +21,11 @@ from collections import Counter
 from typing import Any, Final
 
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.threads import sleep, start_thread
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, LogClosed, LogLocked
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
-from kudu_storage.process.deferred_logging import get_logger
-from kudu_storage.process.threads import original, sleep, start_thread
+from kudu_storage.process.unpatched import original
 from kudu_storage.shared import sockets
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.guest_server import GuestServer

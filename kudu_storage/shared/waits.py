@@ -1,9 +1,9 @@
 """How a wait for the owner of a shared directory ends, or says why it goes on.
 
-W1  A wait with a timeout of its own ends then.
-W2  Within `limited()`, the owner applies the timeout, because only it knows which waits that covers. Once the time is
+D1  A wait with a timeout of its own ends then.
+D2  Within `limited()`, the owner applies the timeout, because only it knows which waits that covers. Once the time is
     up, every wait ends as soon as the owner has been silent for `_SILENT_TICKS`.
-W3  Any other wait logs once what it waits for, and which process holds that.
+D3  Any other wait logs once what it waits for, and which process holds that.
 """
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Final, Protocol
 
+from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.errors import WaitTimeout
-from kudu_storage.process.deferred_logging import DEFERRED, get_logger
 from kudu_storage.tablet.writes.pauses import LONG_WAIT_S
 
 _log = get_logger(__name__)
@@ -40,7 +40,7 @@ class Peer(Protocol):
 
 @contextlib.contextmanager
 def limited(timeout_s: float | None) -> Iterator[None]:
-    """Let a public method's timeout cover all waits of this thread or task for an owner (W2)."""
+    """Let a public method's timeout cover all waits of this thread or task for an owner (D2)."""
     token = _deadline.set(min(_deadline.get(), math.inf if timeout_s is None else time.monotonic() + timeout_s))
     try:
         yield

@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from kudu_storage._native.applying.logged_writes import LoggedWrites
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Unsupported
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.protos import pb
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows
 from kudu_storage.replay.rowsets_on_disk import (

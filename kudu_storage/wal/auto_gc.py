@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.threads import Thread
 from kudu_storage.errors import KuduStorageError, LogClosed, LogPoisoned
-from kudu_storage.process.deferred_logging import get_logger
-from kudu_storage.process.threads import Thread
 
 _log = get_logger(__name__)
 _INTERVAL_S: Final = 1.0

@@ -32,8 +32,10 @@ class Follower(Protocol):
 class ConsumedLog(Protocol):
     """What a consumer needs of its log."""
 
-    _closed: bool
     _path: str
+
+    @property
+    def _closed(self) -> bool: ...
 
     def tail(self, from_index: int | None = None, timeout: float | None = None) -> Follower: ...
 

@@ -820,7 +820,7 @@ def _log_loss(writer: LogWriter) -> None:
 
 
 def _warn(text: str) -> None:
-    from kudu_storage.process.deferred_logging import get_logger  # A log starts faster without logging.
+    from kudu_storage.background.deferred_logging import get_logger  # A log starts faster without logging.
 
     get_logger(__name__).warning("%s", text)
 

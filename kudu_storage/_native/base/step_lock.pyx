@@ -107,7 +107,7 @@ cdef class Gate:
                 PyErr_CheckSignals()
         return self._is_open
 
-    cdef _yield(self, double timeout_s):
+    cdef int _yield(self, double timeout_s) except -1:
         import selectors  # The patched module has the selector that yields.
         import time
 
@@ -125,6 +125,7 @@ cdef class Gate:
             if self._fd >= 0:
                 close(self._fd)
                 self._fd = -1
+        return 0
 
 
 cdef class StepLock:

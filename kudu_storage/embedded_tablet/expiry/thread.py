@@ -8,10 +8,10 @@ import weakref
 from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.threads import Thread, current_thread
 from kudu_storage.embedded_tablet.expiry.passes import Expiry
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
-from kudu_storage.process.deferred_logging import get_logger
-from kudu_storage.process.threads import Thread, current_thread
 from kudu_storage.process.weak_members import WeakMembers
 
 _log = get_logger(__name__)

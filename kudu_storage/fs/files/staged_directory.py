@@ -22,8 +22,8 @@ from typing import Final, Self
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument
-from kudu_storage.process.deferred_logging import get_logger
 
 _CANNOT_EXCHANGE: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP})
 _LOCK_TRIES: Final = 10

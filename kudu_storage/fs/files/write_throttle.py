@@ -21,8 +21,8 @@ from typing import Final
 
 from kudu_storage._native.base.cipher import FileCipher
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.background import threads
 from kudu_storage.common.limits import KIB, MIB
-from kudu_storage.process import threads
 
 SLICE_BYTES_MIN: Final = 256 * KIB
 SLICE_BYTES_MAX: Final = 4 * MIB

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.process_end import at_process_end
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode

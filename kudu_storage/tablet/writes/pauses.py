@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.base.step_lock import StepEvent
+from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.errors import WaitTimeout
-from kudu_storage.process.deferred_logging import DEFERRED, get_logger
 
 LONG_WAIT_S: Final = 5.0
 """After this time, a wait without a timeout logs what it waits for."""

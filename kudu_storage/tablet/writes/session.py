@@ -29,6 +29,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.threads import Timer
 from kudu_storage.common.arguments import bounded, seconds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
@@ -45,7 +46,6 @@ from kudu_storage.errors import (
     SchemaMismatch,
     SessionFull,
 )
-from kudu_storage.process.threads import Timer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import KINDS, FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors

@@ -36,6 +36,7 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.rows.layout import Projection
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.threads import sleep
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
@@ -54,7 +55,6 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.process.process_end import Finalizer
-from kudu_storage.process.threads import sleep
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, version_column_id

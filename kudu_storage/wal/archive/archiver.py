@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
-from kudu_storage.process.threads import original
+from kudu_storage.process.unpatched import original
 
 _WORKERS_MAX: Final = 4
 _POLL_S: Final = 0.25

@@ -26,10 +26,10 @@ from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import DiskError, InternalError, InvalidArgument, KuduStorageError, LogClosed, WaitTimeout
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.process.deferred_logging import get_logger
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline

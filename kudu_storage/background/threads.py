@@ -8,24 +8,16 @@ from __future__ import annotations
 
 import _thread
 import os
-import sys
 import threading
 from collections.abc import Callable
-from types import ModuleType
-from typing import Any
 
 from kudu_storage._native.base.step_lock import Gate, StepEvent
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.process.forks import after_fork_in_child
+from kudu_storage.process.unpatched import original
 
 _running: dict[int, Thread | None] = {}     # by the system's identifier
 after_fork_in_child(_running.clear)
-
-
-def original(module: ModuleType, name: str) -> Any:
-    """Return a function of the standard library as it was before gevent replaced it."""
-    monkey = sys.modules.get("gevent.monkey")
-    return getattr(module, name) if monkey is None else monkey.get_original(module.__name__, name)
 
 
 def new_lock() -> _thread.LockType:

@@ -10,9 +10,9 @@ import logging
 from collections import deque
 from typing import Final
 
+from kudu_storage.background.threads import is_background_thread, new_lock, start_thread
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_end import at_process_end
-from kudu_storage.process.threads import is_background_thread, new_lock, start_thread
 
 DEFERRED: Final = {"is_deferred": True}
 """As the `extra` of a record, it defers that one in any thread."""

@@ -1,0 +1,1 @@
+"""The background threads of logs and tablets, and their logging."""
