@@ -1,24 +1,25 @@
 """Loggers whose handlers never run in a thread that others wait for.
 
 A handler is the program's code. It may block, or write to the very log or tablet that the record is about. So the
-records of background threads (threads.py) are handled by a thread that does nothing else.
+records of background threads (threads.py) are handled by a thread that does nothing else. A background
+thread waits for that only briefly, so that a record normally precedes the effects that it announces.
 """
 from __future__ import annotations
 
-import contextlib
 import logging
 from collections import deque
 from typing import Final
 
+from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.background.threads import is_background_thread, new_lock, start_thread
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_end import at_process_end
 
 DEFERRED: Final = {"is_deferred": True}
-"""As the `extra` of a record, it defers that one in any thread."""
+"""As the `extra` of a record, it defers that one in any thread, which does not wait."""
 
 _RECORDS_MAX: Final = 1000      # While a handler is blocked, older ones are dropped.
-_EXIT_WAIT_S: Final = 1.0
+_WAIT_S: Final = 1.0
 
 
 class _Backlog:
@@ -26,7 +27,8 @@ class _Backlog:
         self.reset()
 
     def reset(self) -> None:
-        self._records: deque[logging.LogRecord] = deque(maxlen=_RECORDS_MAX)
+        self._records: deque[tuple[logging.LogRecord, Gate]] = deque(maxlen=_RECORDS_MAX)
+        self._is_blocked = False        # A wait for the current handler has expired.
         self._handling = new_lock()     # Its holder has started the thread, which releases it.
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -34,13 +36,15 @@ class _Backlog:
         if not (is_background_thread() if is_deferred is None else is_deferred):
             return True
         record.is_deferred = False
-        self._records.append(record)
+        self._records.append((record, handled := Gate()))
         self._start()
+        if is_deferred is None and not self._is_blocked and not handled.wait(_WAIT_S):
+            self._is_blocked = bool(self._records) or self._handling.locked()
         return False
 
     def finish(self) -> None:
         """Handle what is left when the process ends."""
-        if self._handling.acquire(timeout=_EXIT_WAIT_S):
+        if self._handling.acquire(timeout=_WAIT_S):
             self._handle_all()
 
     def _start(self) -> None:
@@ -52,11 +56,12 @@ class _Backlog:
 
     def _handle_all(self) -> None:
         try:
-            with contextlib.suppress(IndexError):
-                while True:
-                    record = self._records.popleft()
-                    logging.getLogger(record.name).handle(record)
+            while self._records:
+                record, handled = self._records.popleft()
+                logging.getLogger(record.name).handle(record)
+                handled.release()
         finally:
+            self._is_blocked = False
             self._handling.release()
             self._start()
 

@@ -97,7 +97,6 @@ def _run(function: Callable[[], object], thread: Thread | None) -> None:
     try:
         function()
     finally:
-        del function        # What it holds is released before join() returns.
         _running.pop(ident, None)
         if thread is not None:
             thread._ended.set()

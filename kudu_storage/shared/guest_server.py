@@ -54,11 +54,11 @@ class GuestServer:
                 if waiting:
                     self._finish(waiting)
         finally:
-            for request in self.in_flight.copy().values():
-                request.is_withdrawn = True
             if self.service is not None:
                 self.service.connections.discard(self.connection)
             self.connection.close()
+            for request in self.in_flight.copy().values():
+                request.is_withdrawn = True
             while self._held:
                 self._held.popitem()[1].close()
 

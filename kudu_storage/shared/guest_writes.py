@@ -10,7 +10,15 @@ from typing import Any, Final
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.errors import LogBackpressure, NoSpace, RequestWithdrawn, RowInvalid, SchemaMismatch, TabletClosed
+from kudu_storage.errors import (
+    LogBackpressure,
+    NoSpace,
+    OutcomeUnknown,
+    RequestWithdrawn,
+    RowInvalid,
+    SchemaMismatch,
+    TabletClosed,
+)
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.guest_rows import GuestRows
@@ -52,7 +60,8 @@ class GuestOperation:
         error = self.call.error
         if error is None or isinstance(error, SchemaMismatch | TabletClosed):
             return False
-        return isinstance(error, NoSpace | RequestWithdrawn) or not self.call.announcement
+        return isinstance(error, NoSpace | RequestWithdrawn) or not (self.call.announcement
+                                                                     or isinstance(error, OutcomeUnknown))
 
     def wait(self, timeout: float | None = None) -> None:
         require_no_transaction(self._tablet_id)

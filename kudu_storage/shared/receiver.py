@@ -9,12 +9,14 @@ T2  While a request has no response and its caller is not reading, the link's th
 from __future__ import annotations
 
 import _thread
+import contextlib
 import time
 from collections.abc import Callable, Sized
 from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate, may_yield
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.errors import OutcomeUnknown
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection
 
@@ -29,15 +31,23 @@ class Receiver:
         self._connection, self._handle, self._calls = connection, handle, calls
         self._turn = _thread.RLock()        # A finalizer may make a call during a turn.
         self._has_ended = False
+        self._failure: str | None = None
         self._has_callers = False           # since the link's thread last stood by
         self._standing_by = Gate()
 
     def run(self) -> None:
-        """Read in the link's thread, until the connection has ended. No caller reads afterwards."""
+        """Read in the link's thread, until the connection has ended. No caller reads afterwards.
+
+        Raises OutcomeUnknown if messages were lost, because no request can then be repeated safely.
+        """
         while True:
             with self._turn:
-                while not self._has_ended and (self._calls or not self._has_callers):
-                    self._receive(None)
+                with contextlib.suppress(Exception):        # It becomes `_failure`.
+                    while not self._has_ended and (self._calls or not self._has_callers):
+                        self._receive(None)
+                if self._failure is not None:
+                    raise OutcomeUnknown("a response of the shared directory's owner could not be read: "
+                                         f"{self._failure}", advice="check whether the call took effect")
                 if self._has_ended:
                     return
                 self._has_callers, self._standing_by = False, Gate()
@@ -72,8 +82,8 @@ class Receiver:
             messages = self._connection.receive(timeout_s)
             for message in messages or ():
                 self._handle(*message)
-        except BaseException:       # Messages may be lost.
-            self._has_ended = True
+        except BaseException as error:      # such as MemoryError
+            self._has_ended, self._failure = True, type(error).__name__
             self.hurry()
             raise
         if messages is None:

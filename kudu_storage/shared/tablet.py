@@ -64,8 +64,12 @@ class SharedTablet(Tablet):
         self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
         self._log_options = log_options
         service = membership.local
-        found = membership.link.description if service is None else service.describe()
-        assert found is not None, "an owner describes the tablet before it responds to the greeting"
+        try:        # An owner describes the tablet before it responds to a greeting.
+            found = service.describe() if service else membership.link.description or membership.link.call(
+                "describe", -1, timeout=timeout_s)
+        except BaseException:
+            self._finalizer()
+            raise
         self._known = GuestRows(membership.link, Description(*found), cell_bytes_max)
         self.tablet_id = self._known.tablet_id
 

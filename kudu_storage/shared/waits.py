@@ -59,6 +59,7 @@ class Watch:
         self._report_at = now + LONG_WAIT_S if self._until == self._deadline == math.inf else math.inf
         self._tick_at = now + _TICK_S
         self._heard_count, self._silent_ticks = peer.heard_count, 0
+        self._has_probed = False
 
     def slice_s(self) -> float:
         return max(min(self._tick_at, self._until) - time.monotonic(), 0)
@@ -78,11 +79,12 @@ class Watch:
         if now >= self._report_at:
             self._report_at = math.inf
             self._report(now)
-        if min(self._deadline, self._report_at) - now < (_SILENT_TICKS + 1) * _TICK_S:
+        if min(self._until, self._deadline, self._report_at) - now < (_SILENT_TICKS + 1) * _TICK_S:
+            self._has_probed = True
             self._peer.probe()
 
     def _timed_out(self, now: float) -> WaitTimeout:
-        obstacle = self._peer.obstacle(is_silent=True) if self._silent_ticks >= _SILENT_TICKS else None
+        obstacle = self._peer.obstacle(is_silent=self._silent_ticks >= _SILENT_TICKS) if self._has_probed else None
         return WaitTimeout(f"waited {now - self._began:.1f} s for {obstacle or 'the owner of the shared directory'}",
                            path=self._peer.directory, advice="wait again; the request may still succeed")
 

@@ -18,7 +18,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.fs import fs
-from kudu_storage.errors import InvalidArgument, NoSpace, WaitTimeout
+from kudu_storage.errors import InvalidArgument, NoSpace, OutcomeUnknown, WaitTimeout
 from kudu_storage.shared.guest_server import GuestServer
 from kudu_storage.shared.messages import NUMBERS
 
@@ -148,6 +148,17 @@ def test_an_append_that_failed_is_not_repeated_after_a_later_one(tmp_path, monke
         assert [token.last.index for token in tokens[1:]] == [2, 4]
 
 
+def test_no_append_is_repeated_after_its_announcement_could_not_be_read(tmp_path, monkeypatch):
+    with Log.open(tmp_path, create=True, shared=True), Log.open(tmp_path, shared=True) as guest:
+        with monkeypatch.context() as patch:
+            patch.setattr(wait_until(lambda: guest._link._receiver), "_handle", None)
+            token = guest.append(b"once")
+            wait_until(lambda: token._call.is_done)
+        with pytest.raises(OutcomeUnknown):
+            token.wait()
+        assert guest.flush() is None and list(guest.payloads()) == [b"once"]
+
+
 # -- timeouts ----------------------------------------------------------------------------------------------------------
 CALLS = {
     "alter": add_column,
@@ -186,6 +197,11 @@ def test_an_owner_that_responds_decides_what_a_timeout_covers(owner, guest, monk
     monkeypatch.setattr(Tablet, "alter", lambda *arguments, **options: time.sleep(10) or alter(*arguments, **options))
     add_column(guest, 0.1)
     assert "age" in guest.schema.names
+
+
+def test_a_timeout_names_the_transaction_that_it_waited_for(owner, guest):
+    with transaction_open(owner), pytest.raises(WaitTimeout, match="for a transaction that process"):
+        guest.upsert_arrow(pa.table({"id": [1]}), timeout=3)
 
 
 def test_a_timeout_of_open_needs_shared(tmp_path):

@@ -21,6 +21,7 @@ from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cli.wal import wal
 from kudu_storage.errors import (
+    Collected,
     DiskError,
     InvalidArgument,
     LogBackpressure,
@@ -288,3 +289,24 @@ async def test_tasks_wait_for_room_without_blocking_their_loop(tmp_path):
         disk.release()
         tokens = await asyncio.gather(*tasks)
         assert [bytes(log.get(token.last.index))[0] for token in tokens] == list(range(50))
+
+
+def test_a_consumer_that_is_not_being_read_can_be_reset(tmp_path):
+    with Log.open(tmp_path, **SMALL) as log:
+        fill(log, 60)
+        commit_up_to(log, 50)
+        with log.consumer("mail", timeout=0) as reading:
+            next(reading)
+            with pytest.raises(LogLocked):
+                log.reset_consumer("mail", 2)
+        log.reset_consumer("mail", 2)
+        assert "consumer mail" in log.gc().blocked_by and log.first_index == 1
+        with pytest.raises(NotFound):
+            log.reset_consumer("other", 2)
+    with Log.open(tmp_path, **SMALL) as log:
+        assert log.consumers()["mail"] == (2, 59)
+        log.reset_consumer("mail", 61)
+        log.gc()
+        with pytest.raises(Collected):
+            log.reset_consumer("mail", 2)
+        assert log.consumers()["mail"] == (61, 0)
