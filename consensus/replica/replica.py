@@ -209,7 +209,9 @@ class RaftReplica(ReplicaCalls):
             await self._start()
         except BaseException as error:
             self._life = Life.CLOSED
-            self._trail.note(f"{self.name} failed to start: {error}")
+            # Otherwise the garbage collector has ended this, perhaps in a thread that holds the lock of all executors.
+            if not self._loop.is_closed():
+                self._trail.note(f"{self.name} failed to start: {error}")
             raise
         finally:
             self._started.set_result(None)
@@ -386,7 +388,7 @@ class RaftReplica(ReplicaCalls):
         if self._member is not None:
             self._member.port.close()
         try:
-            await asyncio.get_running_loop().run_in_executor(None, self._log.close)
+            await self._loop.run_in_executor(None, self._log.close)
         except KuduStorageError:
             if not quietly:
                 raise

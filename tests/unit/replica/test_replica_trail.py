@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import signal
@@ -159,3 +160,29 @@ def test_an_unwritable_trail_is_logged_once_and_stops_nothing(tmp_path: Path, mo
             assert await leader.propose(b"x") == 1
     asyncio.run(main())
     assert sum("diagnostic Raft event log" in record.getMessage() for record in caplog.records) == 1
+
+
+@pytest.mark.parametrize("step", ["_open", "_restore"])
+def test_a_start_that_outlives_its_loop_ends_without_using_an_executor(tmp_path: Path, monkeypatch, step) -> None:
+    """The garbage collector may end it within another call of submit(), whose lock is not reentrant."""
+    async def stop_here(*arguments) -> None:
+        await restore(*arguments)
+        loop.stop()
+        await loop.create_future()
+
+    async def collect() -> None:
+        with monkeypatch.context() as patch, contextlib.suppress(RuntimeError):
+            patch.setattr(ThreadPoolExecutor, "submit", lambda *_: pytest.fail("it has used an executor"))
+            starting.close()
+
+    loop, restore = asyncio.new_event_loop(), RaftReplica._restore
+    monkeypatch.setattr(RaftReplica, "_restore", stop_here)
+    starting = RaftReplica(tmp_path, me="a", peers={"a": ""}, sm=Register(),
+                           transport=MemoryNetwork().transport("a")).start()
+    task = loop.create_task(starting)
+    task._log_destroy_pending = False
+    if step == "_open":
+        loop.call_soon(loop.stop)
+    loop.run_forever()
+    loop.close()
+    asyncio.run(collect())
