@@ -241,7 +241,8 @@ class RaftReplica(ReplicaCalls):
                 await self._transport.stop()
                 raise
         except BaseException:
-            await self._close_files()
+            if not self._loop.is_closed():      # See start().
+                await self._close_files()
             raise
         self._run(member)
         if self._life is Life.RUNNING:
@@ -388,7 +389,7 @@ class RaftReplica(ReplicaCalls):
         if self._member is not None:
             self._member.port.close()
         try:
-            await self._loop.run_in_executor(None, self._log.close)
+            await asyncio.get_running_loop().run_in_executor(None, self._log.close)
         except KuduStorageError:
             if not quietly:
                 raise

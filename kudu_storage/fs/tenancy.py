@@ -150,7 +150,7 @@ def open_tenant(roots: ServerRoots, tablet_id: str | None = None, *, disk: Disk 
                 if not shared.is_closing:
                     return shared.admit(tablet_id)
             with interruptible:
-                shared.closed.wait()
+                shared.closed.wait(None)
 
 
 # Reentrant: the garbage collector may close a tablet that was left open, in any line here.

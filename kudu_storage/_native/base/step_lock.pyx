@@ -88,8 +88,8 @@ cdef class Gate:
             if self._fd >= 0:
                 eventfd_write(self._fd, 1)
 
-    cpdef bint wait(self, timeout=None) except -1:
-        """Return whether it was released within so many seconds. A signal handler's exception ends the wait."""
+    cpdef bint wait(self, timeout) except -1:
+        """Return whether it was released within so many seconds, or None for no limit. Signal handlers may raise."""
         cdef double end = INFINITY if timeout is None else _now() + timeout
         cdef double left_s
         cdef long long microseconds
@@ -275,7 +275,7 @@ cdef class StepEvent:
         while self._gates:
             (<Gate>self._gates.pop()).release()
 
-    def wait(self, timeout=None):
+    def wait(self, timeout):
         cdef Gate gate = Gate()
         if self._is_set:
             return True

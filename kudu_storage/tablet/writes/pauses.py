@@ -45,4 +45,4 @@ class Pause:
         if self.thread is None:
             _log.warning("tablet %s: a write waits for a transaction that process %d has had open for %.0f s",
                          tablet_id, self.process, self.seconds, extra=DEFERRED)
-        self.ended.wait()
+        self.ended.wait(None)
