@@ -5,11 +5,11 @@ O2  That query is bound once and run once, so its input may be a pipe. Its types
 """
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.csv_guesses import guesses_about
 from kudu_storage.query.dml.conversions import Converter
@@ -92,7 +92,8 @@ class RowWriter:
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
-                self._report_guesses(reads, values)
+                if reads:
+                    self._report_guesses(reads, values)
             reader = connection._run_once(self._statement, text, dict(values) or None,
                                           lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
                                           _IS_EXPORTED_EXACTLY if has_numbers else "true")
@@ -100,13 +101,13 @@ class RowWriter:
             yield reader
 
     def _report_guesses(self, reads: list[CsvRead], values: Mapping[str, object]) -> None:
-        """A guess is often right, so only a statement that is checked fails for it."""
+        """A guess is often right, so only a statement that is checked fails for it, even under `-W error`."""
         mode = self._connection._writing
         with self._connection._connection.cursor() as cursor:
             for guess, advice in [found for read in reads for found in guesses_about(read, values, cursor)]:
                 if mode.dry_run or mode.check_first:
                     raise InvalidArgument(guess, advice=advice)
-                warn_caller(f"{guess}; try: {advice}")
+                logging.getLogger(__name__).warning("%s; try: %s", guess, advice)
 
     def _write(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
                converter: Converter) -> int:

@@ -167,9 +167,11 @@ class _Warnings(logging.Handler):
 
 @contextlib.contextmanager
 def _warnings_shown() -> Iterator[None]:
-    logger, handler = logging.getLogger("kudu_storage.directories"), _Warnings()
-    logger.addHandler(handler)
+    loggers, handler = [logging.getLogger(f"kudu_storage.{name}") for name in ("directories", "query")], _Warnings()
+    for logger in loggers:
+        logger.addHandler(handler)
     try:
         yield
     finally:
-        logger.removeHandler(handler)
+        for logger in loggers:
+            logger.removeHandler(handler)
