@@ -11,7 +11,7 @@ from collections import deque
 from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate
-from kudu_storage.background.threads import is_background_thread, new_lock, start_thread
+from kudu_storage.background.threads import is_background_thread, new_lock, start_thread, system_ident
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_end import at_process_end
 
@@ -29,16 +29,18 @@ class _Backlog:
     def reset(self) -> None:
         self._records: deque[tuple[logging.LogRecord, Gate]] = deque(maxlen=_RECORDS_MAX)
         self._is_blocked = False        # A wait for the current handler has expired.
+        self._handler: int | None = None    # the thread that runs the handlers, which may log too
         self._handling = new_lock()     # Its holder has started the thread, which releases it.
 
     def filter(self, record: logging.LogRecord) -> bool:
         is_deferred = getattr(record, "is_deferred", None)
         if not (is_background_thread() if is_deferred is None else is_deferred):
             return True
+        may_wait = is_deferred is None and not self._is_blocked and self._handler != system_ident()
         record.is_deferred = False
         self._records.append((record, handled := Gate()))
         self._start()
-        if is_deferred is None and not self._is_blocked and not handled.wait(_WAIT_S):
+        if may_wait and not handled.wait(_WAIT_S):
             self._is_blocked = bool(self._records) or self._handling.locked()
         return False
 
@@ -55,13 +57,14 @@ class _Backlog:
                 self._handling.release()
 
     def _handle_all(self) -> None:
+        self._handler = system_ident()
         try:
             while self._records:
                 record, handled = self._records.popleft()
                 logging.getLogger(record.name).handle(record)
                 handled.release()
         finally:
-            self._is_blocked = False
+            self._is_blocked, self._handler = False, None
             self._handling.release()
             self._start()
 

@@ -38,11 +38,11 @@ def start_thread(function: Callable[[], object]) -> None:
 
 def is_background_thread() -> bool:
     """Return whether this module has started the current thread."""
-    return _ident() in _running
+    return system_ident() in _running
 
 
 def current_thread() -> Thread | None:
-    return _running.get(_ident())
+    return _running.get(system_ident())
 
 
 class Thread:
@@ -87,12 +87,13 @@ class Timer(Thread):
         self._cancelled.release()
 
 
-def _ident() -> int:
+def system_ident() -> int:
+    """Return the identifier of the system's thread, which all of its greenlets share."""
     return int(original(_thread, "get_ident")())
 
 
 def _run(function: Callable[[], object], thread: Thread | None) -> None:
-    ident = _ident()
+    ident = system_ident()
     _running[ident] = thread
     try:
         function()

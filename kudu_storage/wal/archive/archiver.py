@@ -1,8 +1,5 @@
 """The threads that archive all logs of a process: one watches the logs, and a few copy segments while there are any.
 
-They are the system's threads, also under gevent, whose loop a store would block and which some processes never run.
-So they use only the locks of `_thread`.
-
 V1  At most one thread works for a log at a time.
 V2  One archive never has all threads, so a store that hangs does not hold up the others.
 """
@@ -15,8 +12,8 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.background.threads import new_lock, start_thread, system_ident
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
-from kudu_storage.process.unpatched import original
 
 _WORKERS_MAX: Final = 4
 _POLL_S: Final = 0.25
@@ -45,7 +42,7 @@ class Signal:
     """Wakes one waiting thread. A wake-up that comes first is kept."""
 
     def __init__(self) -> None:
-        self._lock: _thread.LockType = original(_thread, "allocate_lock")()
+        self._lock = new_lock()
         self._lock.acquire()
 
     def wake(self) -> None:
@@ -96,7 +93,7 @@ class Archiver:
     @property
     def may_wait(self) -> bool:
         """Whether this thread may wait for the archiver. A finalizer can run in the middle of its work."""
-        return original(_thread, "get_ident")() not in self._idents and not self._lock._is_owned()
+        return system_ident() not in self._idents and not self._lock._is_owned()
 
     def submit(self, log: Archived, *, may_block: bool = False) -> None:
         """Have a log's work done. With `may_block`, this thread does it if no other can be started."""
@@ -115,14 +112,14 @@ class Archiver:
 
     def _start(self, function: Callable[[], None]) -> bool:
         def run() -> None:
-            self._idents.add(ident := original(_thread, "get_ident")())
+            self._idents.add(ident := system_ident())
             try:
                 function()
             finally:
                 self._idents.discard(ident)
 
         try:
-            original(_thread, "start_new_thread")(run, ())
+            start_thread(run)
         except (RuntimeError, MemoryError):
             return False
         return True
