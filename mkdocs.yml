@@ -80,6 +80,7 @@ nav:
       - contributing.md
       - internals/kudu_classes.md
       - internals/log.md
+      - internals/shared_log.md
       - internals/tablet.md
       - internals/replay.md
       - internals/backup.md

@@ -1,11 +1,12 @@
 """Several processes append durably to one shared log, against SQLite in WAL mode.
 
-    python bench log.processes [--rounds 7] [--seconds 1] [--processes 4] [--dir DIR]
+    python bench log.processes [--rounds 7] [--seconds 1] [--processes 4 16] [--dir DIR]
 
 Each process writes one entry of 256 random bytes and waits until it is synced, again and again. SQLite inserts a row in
 a transaction of its own, with `synchronous=FULL` and a busy timeout. Each side must hold as many entries afterwards as
 its processes have counted. A second table compares one process with and without `shared=True`, and a third gives the
-longest pause of a guest whose owner is killed. For a tablet, a fourth compares a guest's `get()` with the owner's.
+pause of a process when another one is killed, which for a tablet is the owner. For a tablet, a fourth compares a
+guest's `get()` with the owner's.
 """
 from __future__ import annotations
 
@@ -143,7 +144,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=1.0, help="of each round")
-    parser.add_argument("--processes", type=int, default=4)
+    parser.add_argument("--processes", type=int, nargs="+", default=[4, 16])
     parser.add_argument("--dir", type=Path, help="on the disk to be measured")
     parser.add_argument("--only", choices=("log", "tablet"))
     given = parser.parse_args()
@@ -155,9 +156,10 @@ def main() -> None:
 
     for name, writer in {"log": log_writer, "tablet": tablet_writer}.items():
         if given.only in (None, name):
-            compare(f"{name}, {given.processes} processes", given.processes, ours=writer, SQLite=sqlite_writer)
+            for count in given.processes:
+                compare(f"{name}, {count} processes", count, ours=writer, SQLite=sqlite_writer)
             compare(f"{name}, one process", 1, shared=writer, unshared=functools.partial(writer, shared=False))
-            print_rounds(f"{name}, the owner is killed",
+            print_rounds(f"{name}, the first process is killed",
                          {"ours": [takeover(writer, given.seconds, given.dir) for _ in range(given.rounds)]})
     if given.only != "log":
         compare_lookups(given.rounds, given.seconds, given.dir)

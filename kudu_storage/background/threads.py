@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import _thread
 import os
+import sys
 import threading
 from collections.abc import Callable
 
 from kudu_storage._native.base.step_lock import Gate, StepEvent
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage.errors import Unsupported
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.unpatched import original
 
@@ -39,6 +41,13 @@ def start_thread(function: Callable[[], object]) -> None:
 def is_background_thread() -> bool:
     """Return whether this module has started the current thread."""
     return system_ident() in _running
+
+
+def refuse_eventlet() -> None:
+    """It replaces even the locks that exist, so none would be left that the system's threads can share."""
+    if (patcher := sys.modules.get("eventlet.patcher")) is not None and patcher.is_monkey_patched("thread"):
+        raise Unsupported("shared=True does not work with eventlet's threads",
+                          advice="gevent, or eventlet.monkey_patch(thread=False)")
 
 
 def current_thread() -> Thread | None:

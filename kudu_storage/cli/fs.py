@@ -97,14 +97,18 @@ def update_dirs(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_me
 @click.option("--format", "form", type=click.Choice(["text", "json"]), default="text", show_default=True,
               help="Output format.")
 def owner(directory: str, form: str) -> None:
-    """Show which process owns a directory that is open with shared=True, its guests, and open transactions.
+    """Show the processes that have a tablet or a log open with shared=True, and what they may be waiting for.
 
-    Exits with 1 if the owner does not respond within two seconds.
+    Exits with 1 if a tablet's owner does not respond within two seconds, or if a stopped process holds a log's lock.
     """
     import json
 
     from kudu_storage.shared.status import ask_owner, status_lines
+    from kudu_storage.shared_log.participants import status_of
 
+    if (log := status_of(directory)).processes:
+        click.echo(json.dumps(log.to_json(), indent=2) if form == "json" else "\n".join(log.lines()))
+        sys.exit(1 if log.is_held_up else 0)
     status = ask_owner(directory, _OWNER_TIMEOUT_S)
     click.echo(json.dumps(status._asdict(), indent=2) if form == "json" else "\n".join(status_lines(directory, status)))
     sys.exit(1 if status.is_shared and not status.is_responding else 0)

@@ -23,18 +23,16 @@ class Call:
     """It has no lock that a fork or a signal could leave held: a waiter registers first, and then looks at `is_done`.
 
     Attributes:
-        queued_bytes: Of an append, what it counts towards the limit of the queue.
         announcement: The last one that an owner has sent for the request.
         is_withdrawn: Its caller has given it up (shared/link.L5).
     """
 
     __slots__ = ("_link", "_value", "_wakers", "announcement", "error", "id", "is_done", "is_withdrawn", "name",
-                 "queued_bytes", "request")
+                 "request")
 
-    def __init__(self, link: Sender, request_id: int, name: str, request: bytes, queued_bytes: int = 0) -> None:
+    def __init__(self, link: Sender, request_id: int, name: str, request: bytes) -> None:
         self._link = link
         self.id, self.name, self.request = request_id, name, request
-        self.queued_bytes = queued_bytes
         self.announcement = b""
         self.is_done = self.is_withdrawn = False
         self.error: BaseException | None = None

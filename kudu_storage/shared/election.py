@@ -7,13 +7,14 @@ from typing import Final, Generic, TypeVar
 
 from kudu_storage.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
-from kudu_storage.errors import DiskError, KuduStorageError
+from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.shared import sockets
 from kudu_storage.shared._wire import message
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
 from kudu_storage.shared.owner import Owner
 from kudu_storage.shared.service import Arguments, Service
+from kudu_storage.shared_log.participants import status_of
 
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
@@ -28,8 +29,8 @@ class Election(Generic[_S]):
         give_up: Is called with `service` when that must no longer be used, and sets it to None.
 
     Attributes:
-        arguments: With which the log or tablet is opened. An owner replaces them by those that name what it has opened.
-        service: The log or tablet, while this process owns it.
+        arguments: With which the tablet is opened. An owner replaces them by those that name what it has opened.
+        service: The tablet, while this process owns it.
     """
 
     def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
@@ -57,6 +58,9 @@ class Election(Generic[_S]):
                     return connection
                 if self._elect() and may_be_local:
                     return None
+                if self._owner is None and status_of(self._directory).processes:
+                    raise InvalidArgument("another process shares the directory as a log, not as a tablet",
+                                          path=self._directory)
             except KuduStorageError:
                 if time.monotonic() >= until:
                     raise

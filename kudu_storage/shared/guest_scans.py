@@ -12,10 +12,10 @@ from typing import Any, cast
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
+from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import InvalidArgument, ViewOutdated
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
-from kudu_storage.shared.waits import limited
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import Scanner, ScanRequest

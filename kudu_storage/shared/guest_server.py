@@ -31,7 +31,6 @@ class GuestServer:
         self._owner = owner
         self._withdrawn_ahead: int | None = None        # a request that is about to be sent again
         self._held: dict[int, Any] = {}
-        self._overtaken_ids: set[int] = set()
         self._has_ended = False
 
     def serve(self) -> None:
@@ -47,8 +46,7 @@ class GuestServer:
                         self.end()
                     elif not self._has_ended:
                         request = self.in_flight[request_id] = Request(
-                            request_id, self.connection, self._held, self._overtaken_ids, announcement,
-                            request_id == self._withdrawn_ahead)
+                            request_id, self.connection, self._held, announcement, request_id == self._withdrawn_ahead)
                         self._start(request, body, waiting)
                         announcement = None
                 if waiting:

@@ -4,9 +4,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, cast
 
+from kudu_storage.common.time_limits import limited
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.guest_rows import GuestRows
-from kudu_storage.shared.waits import limited
 from kudu_storage.table.conditions import Condition
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.scans.open_scan import Wanted

@@ -1,10 +1,10 @@
-"""One process's link to a shared log or tablet: it owns the directory, or sends requests to the process that does.
+"""One process's link to a shared tablet: it owns the directory, or sends requests to the process that does.
 
 L1  Requests reach an owner in the order in which they were submitted. When the owner ends, those without a response
     are sent to the next one in that order, each with the last announcement that was received for it.
 L2  An owner puts a request's announcement into the socket before the request has any effect, and all that it sent is
     read before the link connects again. So a request without an announcement can be repeated.
-L3  `local` is set only while no append and no withdrawn request is in flight, so that calls to it overtake neither.
+L3  `local` is set only while no withdrawn request is in flight, so that calls to it do not overtake that.
 L4  If no owner can be found or elected, the waiting requests fail, and the next request tries again.
 L5  A request that its caller has given up is withdrawn. The owner reads the withdrawal before any later request, and
     from then on does not begin the withdrawn one. A later owner only looks up what was announced for it.
@@ -40,7 +40,6 @@ class Link(Generic[_S]):
 
     Attributes:
         local: The service, while this process owns it.
-        queued_bytes: The size of the appends that have no response yet.
         description: The newest one that an owner has sent of a tablet.
         heard_count: The number of messages that were received.
     """
@@ -49,7 +48,6 @@ class Link(Generic[_S]):
                  closed_error: type[KuduStorageError]) -> None:
         self.directory = directory
         self.local: _S | None = None
-        self.queued_bytes = 0
         self.description: tuple[Any, ...] | None = None
         self.heard_count = 0
         self.is_closed = False
@@ -60,18 +58,17 @@ class Link(Generic[_S]):
         self._lock = _thread.RLock()        # Guards the attributes above, and those that follow.
         self._calls: dict[int, Call] = {}
         self._withdrawn_count = 0           # of those
-        self._unreported: BaseException | None = None       # of the first append that failed, until it is raised
+        self._unreported: BaseException | None = None       # a possible loss of entries, until it is raised
         self._standing: dict[int, bytes] = {}
         self._connection: Connection | None = None
         self._receiver: Receiver | None = None
         self._has_thread = False
-        self._accepts_appends = True
         self._is_cut_off = False            # No owner was found, and that has been logged.
         self._probe: Call | None = None     # the last request for the owner's status
 
     @property
     def arguments(self) -> Arguments:
-        """With which another process opens the same log or tablet."""
+        """With which another process opens the same tablet."""
         return self._election.arguments
 
     def for_child(self) -> Link[_S]:
@@ -85,7 +82,7 @@ class Link(Generic[_S]):
         return link
 
     def open(self, timeout_s: float | None) -> None:
-        """Find or become the owner, in the calling thread. Raises what opening the log or tablet raises."""
+        """Find or become the owner, in the calling thread. Raises what opening the tablet raises."""
         connection = self._election.connect(Watch(self, "open", timeout_s).check, may_be_local=True)
         if connection is None:
             self.local = self._election.service
@@ -147,50 +144,11 @@ class Link(Generic[_S]):
             elif not call.announcement:
                 self._finish(call, None, _withdrawn())
 
-    def submit_append(self, name: str, argument: object, size_bytes: int) -> Call | None:
-        """Like submit(), but count the request in `queued_bytes`. Returns None if it has to go to `local` (L3)."""
-        call = self._new_call(name, (argument,), size_bytes)
-        with uninterrupted, self._lock:
-            if self.local is not None:
-                return None
-            if not self._accepts_appends:
-                raise self.closed_error()
-            self._send(call)
-        return call
-
-    def finish_appends(self) -> None:
-        """Wait for the appends in flight, before close(). Later ones are refused, or the wait might never end."""
-        with self._lock:
-            self._accepts_appends = False
-        self.wait_for_appends()
-
-    def wait_for_appends(self) -> None:
-        """Wait for the appends that are in flight now."""
-        with self._lock:
-            appends = [call for call in self._calls.values() if call.queued_bytes]
-        for call in reversed(appends):
-            call.wait()
-
-    def oldest_append(self) -> Call | None:
-        with self._lock:
-            return next((call for call in self._calls.values() if call.queued_bytes), None)
-
     def raise_unreported(self) -> None:
-        """Raise the error of the first append that has failed since the last call, unless its token has raised it."""
+        """Raise the error with which a log has failed since the last call, if that may have lost entries."""
         error, self._unreported = self._unreported, None
         if error is not None:
             raise error
-
-    def log_loss(self) -> None:
-        """Like raise_unreported(), for callers that cannot raise."""
-        try:
-            self.raise_unreported()
-        except Exception as error:
-            _log.warning("an entry that was appended may not be in the log: %s", error)
-
-    def note_reported(self, call: Call) -> None:
-        if self._unreported is call.error:
-            self._unreported = None
 
     def new_handle(self) -> Handle:
         return Handle(self, next(self._ids))
@@ -208,9 +166,9 @@ class Link(Generic[_S]):
             with uninterrupted:
                 connection.send(_notice("release", handle_id))
 
-    def _new_call(self, name: str, arguments: tuple[object, ...], queued_bytes: int = 0) -> Call:
+    def _new_call(self, name: str, arguments: tuple[object, ...]) -> Call:
         request_id = next(self._ids)
-        return Call(self, request_id, name, message(REQUEST, request_id, encode((name, arguments))), queued_bytes)
+        return Call(self, request_id, name, message(REQUEST, request_id, encode((name, arguments))))
 
     def _send(self, call: Call) -> None:
         if self.is_closed:
@@ -219,7 +177,6 @@ class Link(Generic[_S]):
             start_thread(lambda: self._run(None))
             self._has_thread = True
         self._calls[call.id] = call
-        self.queued_bytes += call.queued_bytes
         if self._connection is not None:
             self._connection.send(call.request)
             if len(self._calls) > 1:
@@ -278,9 +235,6 @@ class Link(Generic[_S]):
             for call in [call for call in self._calls.values() if call.is_withdrawn and not call.announcement]:
                 self._finish(call, None, _withdrawn())
             messages = list(self._standing.values())
-            if announced := {call.id: call.announcement for call in self._calls.values()
-                             if call.queued_bytes and call.announcement}:
-                messages.append(_notice("expect_appends", announced))
             for call in self._calls.values():
                 if call.is_withdrawn:
                     messages.append(_notice("withdraw", call.id, True))
@@ -309,16 +263,13 @@ class Link(Generic[_S]):
 
     def _finish(self, call: Call, value: Any, error: BaseException | None) -> None:
         del self._calls[call.id]
-        self.queued_bytes -= call.queued_bytes
         self._withdrawn_count -= call.is_withdrawn
-        if call.queued_bytes:
-            self._unreported = self._unreported or error
         if self._connection is not None:
             self._use_local()
         call.finish(value, error)
 
     def _use_local(self) -> None:
-        if not (self.queued_bytes or self._withdrawn_count or self.is_closed):      # L3
+        if not (self._withdrawn_count or self.is_closed):      # L3
             self.local = self._election.service
 
     def _fail_calls(self, error: Exception) -> None:
@@ -327,13 +278,9 @@ class Link(Generic[_S]):
         with self._lock:
             calls = list(self._calls.values())
             self._calls.clear()
-            self.queued_bytes, self._withdrawn_count, self._has_thread = 0, 0, False
-            # When the link is closed, the announcement of a living owner may still be on its way.
-            failures = [(call, unknown if call.announcement or (self.is_closed and call.queued_bytes) else error)
-                        for call in calls]
-            self._unreported = self._unreported or next((own for call, own in failures if call.queued_bytes), None)
-        for call, own in failures:
-            call.finish(None, own)
+            self._withdrawn_count, self._has_thread = 0, False
+        for call in calls:
+            call.finish(None, unknown if call.announcement else error)
 
     def reconsider(self, service: _S) -> None:
         """Stop using a local service that has failed. The next request opens it again."""

@@ -1,4 +1,4 @@
-"""A guest's iterators over a shared log. They keep their place themselves, so they continue with any owner."""
+"""A guest's iterators over a shared tablet's log. They keep their place themselves, so they continue with any owner."""
 from __future__ import annotations
 
 import math
@@ -10,19 +10,18 @@ from typing import TYPE_CHECKING, Any, Final
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.shared.call import Call
-from kudu_storage.shared.waits import limited
 from kudu_storage.wal.abandoned import waiting_thread
-from kudu_storage.wal.consumer import Consumer, Follower
 
 if TYPE_CHECKING:
-    from kudu_storage.shared.log import SharedLog
+    from kudu_storage.shared.tablet_log import TabletLog
 
 _WAIT_SLICE_S: Final = 1.0      # The owner's thread that waits for a reader ends at most so long after the reader.
 
 
-def read_entries(log: SharedLog, from_index: int | None, max_bytes: int | None) -> Iterator[Entry]:
+def read_entries(log: TabletLog, from_index: int | None, max_bytes: int | None) -> Iterator[Entry]:
     """Like Log.read(). The first part is read at once, so that a wrong index is refused by this call."""
     def parts(entries: list[Entry], left_bytes: float) -> Iterator[Entry]:
         while entries:
@@ -38,18 +37,6 @@ def read_entries(log: SharedLog, from_index: int | None, max_bytes: int | None) 
     return parts(first_part, math.inf if max_bytes is None else max_bytes)
 
 
-class SharedConsumer(Consumer):
-    """Its timeout also covers the requests for its position."""
-
-    def __init__(self, log: SharedLog, name: str, from_index: int | None, timeout: float | None) -> None:
-        with limited(seconds_of(timeout)):
-            super().__init__(log, name, from_index, timeout)
-
-    def _follow(self) -> Follower | None:
-        with limited(self._timeout):
-            return super()._follow()
-
-
 class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
     """What `tail()` returns in a guest. Use it from one thread or task at a time.
 
@@ -57,9 +44,9 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
         after: The index and timestamp of the entry before `from_index`, if the caller has read it.
     """
 
-    def __init__(self, log: SharedLog, from_index: int | None, timeout: float | None,
+    def __init__(self, log: TabletLog, from_index: int | None, timeout: float | None,
                  after: tuple[int, int] | None = None) -> None:
-        self._log: SharedLog | None = log       # None once it has ended
+        self._log: TabletLog | None = log       # None once it has ended
         self._index, self._after = from_index, after
         self._timeout = seconds_of(timeout)
         self._part: deque[Entry] = deque()

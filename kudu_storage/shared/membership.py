@@ -1,14 +1,13 @@
-"""What a shared log or tablet has in each process that uses it: a link, which a fork replaces."""
+"""What a shared tablet has in each process that uses it: a link, which a fork replaces."""
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from kudu_storage.background.threads import is_background_thread, start_thread
-from kudu_storage.errors import Unsupported, WrongType
+from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
+from kudu_storage.errors import WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
-from kudu_storage.process.process_end import Finalizer, at_worker_end
+from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.shared.link import Link
 from kudu_storage.shared.service import Arguments, Service
@@ -19,11 +18,11 @@ _memberships: WeakMembers[Membership[Any]] = WeakMembers()
 
 
 class Membership(Generic[_S]):
-    """Opens the link. Raises what opening the log or tablet raises."""
+    """Opens the link. Raises what opening the tablet raises."""
 
     def __init__(self, link: Link[_S], timeout_s: float | None) -> None:
         notice_fork()
-        _refuse_eventlet()
+        refuse_eventlet()
         self._link = link
         _memberships.add(self)
         try:
@@ -57,12 +56,12 @@ class Membership(Generic[_S]):
             return {"owner": owner_pid(self.link.directory)}
 
     def arguments_to_pickle(self) -> Arguments:
-        """Raises WrongType for an encrypted log or tablet, or the error of a closed one."""
+        """Raises WrongType for an encrypted tablet, or the error of a closed one."""
         link = self.link
         if link.is_closed:
             raise link.closed_error()
         if link.arguments.get("key") is not None:
-            raise WrongType("an encrypted log or tablet cannot be pickled, because the pickle would hold its key",
+            raise WrongType("an encrypted tablet cannot be pickled, because the pickle would hold its key",
                             advice="open it in the other process")
         return link.arguments
 
@@ -73,23 +72,9 @@ class Membership(Generic[_S]):
         return Finalizer(user, lambda: start_thread(close) if is_background_thread() else close(), is_early=True)
 
 
-def _refuse_eventlet() -> None:
-    """It replaces even the locks that exist, so none would be left that the system's threads can share."""
-    if (patcher := sys.modules.get("eventlet.patcher")) is not None and patcher.is_monkey_patched("thread"):
-        raise Unsupported("shared=True does not work with eventlet's threads",
-                          advice="gevent, or eventlet.monkey_patch(thread=False)")
-
-
 def _replace_links() -> None:
     for membership in _memberships:
         membership._link = membership._link.for_child()
 
 
-def _wait_for_appends() -> None:
-    for membership in _memberships:
-        membership.link.wait_for_appends()
-        membership.link.log_loss()
-
-
 after_fork_in_child(_replace_links)
-at_worker_end(_wait_for_appends)

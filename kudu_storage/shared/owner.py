@@ -1,4 +1,4 @@
-"""The process that owns a shared directory: it has the logs or tablets open, and serves the other processes.
+"""The process that owns a shared directory: it has the tablets open, and serves the other processes.
 
 O1  The owner is the holder of a lock on a file in the directory, so ownership ends with its process.
 O2  The lock is released only after all that the owner opened is closed.
@@ -25,11 +25,11 @@ from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import sleep, start_thread
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, LogClosed, LogLocked
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
+from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.unpatched import original
 from kudu_storage.shared import sockets
 from kudu_storage.shared.connection import Connection
 from kudu_storage.shared.guest_server import GuestServer
-from kudu_storage.shared.rights import Rights
 from kudu_storage.shared.service import Arguments, Service
 from kudu_storage.shared.sockets import Socket
 

@@ -1,4 +1,4 @@
-"""What an owner offers for one log or tablet, and how an operation says when it runs."""
+"""What an owner offers for one tablet, and how an operation says when it runs."""
 from __future__ import annotations
 
 import os
@@ -37,7 +37,6 @@ class Request:
 
     Attributes:
         held: What the guest holds in this owner, by handle. Each is closed when the guest releases it or leaves.
-        overtaken_ids: The guest's appends that must not be repeated, because a later one is in the log.
         announcement: What an earlier owner announced before it ended. Without one, the request has had no effect.
         is_withdrawn: The guest has given it up, or has left.
     """
@@ -45,7 +44,6 @@ class Request:
     id: int
     connection: Connection
     held: dict[int, Any]
-    overtaken_ids: set[int]
     announcement: tuple[int, int, int] | None
     is_withdrawn: bool = False
 
@@ -79,7 +77,7 @@ class Request:
 
 
 class Service:
-    """An open log or tablet in its owner's process. A request for "name" calls the method `serve_name`."""
+    """An open tablet in its owner's process. A request for "name" calls the method `serve_name`."""
 
     kind: ClassVar[str]
 

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
+from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.weak_members import WeakMembers
-from kudu_storage.shared.rights import Rights
 
 
 class Socket(_socket.socket):

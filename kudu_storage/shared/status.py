@@ -20,7 +20,7 @@ class DirectoryStatus(NamedTuple):
 
     Attributes:
         owner: Its process id, if this process can see it.
-        services: Service.status() for each log or tablet. An owner of release 0.4 names none.
+        services: Service.status() for each tablet. An owner of release 0.4 names none.
     """
 
     is_shared: bool
@@ -50,8 +50,8 @@ def status_lines(directory: str, status: DirectoryStatus) -> Iterator[str]:
     else:
         yield f"The owner is {f'process {status.owner}' if status.owner else 'a process in another container'}."
     for service in status.services.values():
-        name = f"Table {service['table']!r}" if "table" in service else "The log"
-        yield f"{name} has these processes as guests: {', '.join(map(str, service['guests'])) or 'none'}."
+        guests = ", ".join(map(str, service["guests"])) or "none"
+        yield f"Table {service['table']!r} has these processes as guests: {guests}."
         if (transaction := transaction_text(service)) is not None:
             yield f"Its writers wait for {transaction}."
 

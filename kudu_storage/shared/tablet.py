@@ -11,6 +11,7 @@ from kudu_storage.common.arguments import seconds, values_in
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded_tablet.tablet import Tablet
 from kudu_storage.embedded_tablet.transaction import Staging, abort_transactions
 from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
@@ -22,11 +23,10 @@ from kudu_storage.shared.guest_scans import GuestChangeStream, GuestScanner
 from kudu_storage.shared.guest_transaction import GuestStaging
 from kudu_storage.shared.guest_writes import GuestLeader
 from kudu_storage.shared.link import Link
-from kudu_storage.shared.log import SharedLog
 from kudu_storage.shared.membership import Membership
 from kudu_storage.shared.service import Arguments
+from kudu_storage.shared.tablet_log import TabletLog
 from kudu_storage.shared.tablet_service import TabletService
-from kudu_storage.shared.waits import limited
 from kudu_storage.table.operations import KINDS, Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
@@ -145,7 +145,7 @@ class SharedTablet(Tablet):
     @property
     def log(self) -> Log:
         given, real = (f"{root}/wals/{self.tablet_id}" for root in (self.path, self._membership.link.directory))
-        return self._keeping(_LogOfTablet(self._membership, given, real, self._log_options))
+        return self._keeping(TabletLog(self._membership, given, real, self._log_options))
 
     def stats(self) -> dict[str, Any]:
         return {**self._call("stats"), "path": self.path, "sharing": self._membership.status()}
@@ -278,21 +278,6 @@ class SharedTablet(Tablet):
 
 
 refuse(SharedTablet, methods=("hold_files",), properties=("maintenance", "maintained"))
-
-
-class _LogOfTablet(SharedLog):
-    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
-        return getattr, (vars(self)["_shared_tablet"], "log")
-
-    def _close(self, left_by: str | None) -> None:
-        raise self._refusal("close()")
-
-    def _refusal(self, what: str) -> KuduStorageError:
-        return Unsupported(f"{what} is not available for the log of a shared tablet", path=self._path)
-
-
-refuse(_LogOfTablet, methods=(
-    "append", "append_many", "append_entries", "aappend_many", "truncate_after", "set_schema"))
 
 
 def _hybrid_time(at: _At) -> int | None:

@@ -7,22 +7,18 @@ D3  Any other wait logs once what it waits for, and which process holds that.
 """
 from __future__ import annotations
 
-import contextlib
 import logging
 import math
 import time
-from collections.abc import Iterator
-from contextvars import ContextVar
 from typing import Final, Protocol
 
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.time_limits import LONG_WAIT_S, deadline
 from kudu_storage.errors import WaitTimeout
-from kudu_storage.tablet.writes.pauses import LONG_WAIT_S
 
 _log = get_logger(__name__)
 _TICK_S: Final = 0.5
 _SILENT_TICKS: Final = 4        # They are counted, so that a pause of this process is not taken for the owner's.
-_deadline: Final[ContextVar[float]] = ContextVar("kudu_storage.shared.deadline", default=math.inf)
 
 
 class Peer(Protocol):
@@ -38,16 +34,6 @@ class Peer(Protocol):
         """Return what is being waited for, or None if the owner is at work."""
 
 
-@contextlib.contextmanager
-def limited(timeout_s: float | None) -> Iterator[None]:
-    """Let a public method's timeout cover all waits of this thread or task for an owner (D2)."""
-    token = _deadline.set(min(_deadline.get(), math.inf if timeout_s is None else time.monotonic() + timeout_s))
-    try:
-        yield
-    finally:
-        _deadline.reset(token)
-
-
 class Watch:
     """Watches one wait, which calls check() at least after each `slice_s()`."""
 
@@ -55,7 +41,7 @@ class Watch:
         self._peer, self._name = peer, name
         self._began = now = time.monotonic()
         self._until = math.inf if timeout_s is None else now + timeout_s
-        self._deadline = _deadline.get()
+        self._deadline = deadline()
         self._report_at = now + LONG_WAIT_S if self._until == self._deadline == math.inf else math.inf
         self._tick_at = now + _TICK_S
         self._heard_count, self._silent_ticks = peer.heard_count, 0

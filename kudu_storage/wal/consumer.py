@@ -15,6 +15,7 @@ from typing import Final, Protocol, Self
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
 from kudu_storage.wal.asyncio_support import aside, sleep
 from kudu_storage.wal.consumer_positions import consumer_path
@@ -62,7 +63,8 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         self._turn: LockFile | None = None
         self._follower: Follower | None = None
         self._last: tuple[int, int] | None = None       # the index and timestamp of the entry that was returned last
-        log._consumer_position(name, from_index)
+        with limited(self._timeout):
+            log._consumer_position(name, from_index)
 
     def commit(self, entry: Entry | None = None) -> None:
         """Durably record that all entries up to `entry` are processed. By default, that is the one returned last.
@@ -141,9 +143,10 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         if log is None or log._closed or self._turn is None:
             return None
         self._require_own()
-        if self._last is None:
-            return log.tail(log._consumer_position(self.name, None), self._timeout)
-        return log._tail_after(*self._last, self._timeout)
+        with limited(self._timeout):
+            if self._last is None:
+                return log.tail(log._consumer_position(self.name, None), self._timeout)
+            return log._tail_after(*self._last, self._timeout)
 
     # -- taking turns --------------------------------------------------------------------------------------------------
     def _pauses(self) -> Iterator[float]:

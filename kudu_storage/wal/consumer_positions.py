@@ -1,7 +1,7 @@
 """The stored positions of a log's consumers, and the anchors that retain their entries. Does blocking I/O.
 
 A consumer's position is the index of the first entry that it has not committed. It is in a hidden file of the log's
-directory (number_file.py), which Kudu ignores. Only the process that has the log open writes these files.
+directory (number_file.py), which Kudu ignores. Only a process that has the log open writes these files.
 
 C1  An anchor moves forward only after the position is durable, so a crash never leads to entries that are gone.
 C2  No position is above the next index. Positions move back before a truncation, and when a log that has lost its tail

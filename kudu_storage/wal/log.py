@@ -37,6 +37,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
     LogBackpressure,
+    LogPoisoned,
     NoSpace,
     NotYetWritten,
     OutOfMemory,
@@ -52,12 +53,12 @@ from kudu_storage.wal.asyncio_support import Awaiting, aside
 from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
 from kudu_storage.wal.log_consumers import LogConsumers
-from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory, require_log
+from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
 from kudu_storage.wal.log_index import clear_above, remove_encrypted
 from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
 from kudu_storage.wal.log_reader import LogReading, Source
-from kudu_storage.wal.log_recovery import Recovered, recover, sync_file
+from kudu_storage.wal.log_recovery import INDEX_MAX, Recovered, begun_behind, recover, sync_file
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.log_view import LogView
 from kudu_storage.wal.options import (
@@ -85,7 +86,6 @@ if TYPE_CHECKING:
 __all__ = ["Log", "check_log_options"]
 
 _TABLET_ID_CHARACTERS_MAX: Final = 256
-_INDEX_MAX: Final = 1 << 62
 # A wait for room looks again after this time, because entries that fail for lack of space never get written.
 _ROOM_POLL_S: Final = 0.05
 _T = TypeVar("_T")
@@ -99,7 +99,7 @@ class Log(LogConsumers, LogAppender):
                  writer: LogWriter) -> None:
         self._path = directory.path
         self._pid = os.getpid()
-        self._writer = writer
+        self._writer: LogWriter = writer
         self._directory = directory
         self._disk = directory.disk
         self._options = options
@@ -108,23 +108,27 @@ class Log(LogConsumers, LogAppender):
         self._mutex = _thread.RLock()         # guards the list of segments, collection and truncation
         self._reading = LogReading(directory.path, writer, self._mutex, header.tablet_id)
         self._closed_segments = ClosedSegments(recovered, self._reading)
-        self._find = self._reading.find                 # of closed segments, those that were asked before
         self.anchors = AnchorRegistry(floor=self.first_index)
         self._archive = archive = _archive_of(options, directory, header, writer)
         self._collector = Collector(self.anchors, options.retention, self._reading, directory.disk,
                                     None if archive is None else archive.facts)
         self._consumers = ConsumerPositions(directory.path, self.anchors, directory.disk, self.first_index,
                                             recovered.last.index + 1)
-        self._waits_for_room = options.waits_for_room
+        self._finalizer = Finalizer(self, _close_quietly, writer, directory, archive)
+        self._start_serving()
+
+    def _start_serving(self) -> None:
+        """The last step of opening."""
+        self._find = self._reading.find                 # of closed segments, those that were asked before
+        self._waits_for_room = self._options.waits_for_room
         self._stop_gc = Gate()
         self._anchor_record: AnchorRecord | None = None     # of a log that is collected without being asked
-        self._awaiting = Awaiting(writer)
+        self._awaiting = Awaiting(self._writer)
         self._closed = False
         self._changing = False                          # under the mutex: its holder changes the files
-        self._finalizer = Finalizer(self, _close_quietly, writer, directory, archive)
-        if archive is not None:
-            archive.start()
-        if options.auto_gc:
+        if self._archive is not None:
+            self._archive.start()
+        if self._options.auto_gc:
             self._start_auto_gc()
         _open_logs.add(self)
 
@@ -161,14 +165,14 @@ class Log(LogConsumers, LogAppender):
                 so another process may write the log meanwhile. Of the other options, only `tablet_id` is allowed.
             auto_gc: Run `gc()` once a second, in a thread, and when opening if brief openings have left many segments.
             when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
-            shared: Let any number of processes of this machine open the log at once, also across a fork. All of them
+            shared: Let up to 4,096 processes of this machine open the log at once, also across a fork. All of them
                 must pass it, and the same `durability`.
             key: 32 secret bytes with which a new log is encrypted. It then needs them each time.
             archive: A directory, or an s3://, gs:// or hdfs:// URL, to which each closed segment is copied before log
                 GC may remove it. It is not stored, so pass it each time.
             archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
                 too: seconds, or an age such as "5min". None means no bound.
-            timeout: With `shared`, the seconds to wait for the process that has the log open; None means no limit.
+            timeout: With `shared`, the seconds to wait for another process, at least two; None means no limit.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -204,14 +208,10 @@ class Log(LogConsumers, LogAppender):
         disk = Disk() if disk is None else disk
         ensure_directory(place, create, disk)
         if shared:
-            require_log(place, create)
-            opened: Log = importlib.import_module("kudu_storage.shared.log").open_shared(place, options, {
-                "create": create, "durability": durability, "segment_size": options.segment_bytes,
-                "compression": compression, "queue_size": options.queued_bytes_max,
-                "cache_size": options.cache_bytes_max, "retention": retention, "tablet_id": tablet_id, "schema": schema,
-                "schema_version": schema_version, "begin": begin, "auto_gc": auto_gc, "when_full": when_full,
-                **({} if key is None else {"key": key}),
-                **({} if options.archive is None else options.archive.arguments)}, seconds_of(timeout))
+            module = importlib.import_module("kudu_storage.shared_log.log")
+            opened: Log = module.SharedLog(place, module.Opening(
+                os.path.realpath(place), options, create, tablet_id, None if schema is None else given_schema,
+                schema_version, begin, key), seconds_of(timeout))
             return opened
         directory: LogDirectory | None = None
         try:
@@ -221,7 +221,7 @@ class Log(LogConsumers, LogAppender):
             recovered = recover(place, disk, tablet_id=tablet_id.encode() if tablet_id else None)
             if directory.key is not None:
                 remove_encrypted(place, disk)
-            recovered = _begun_behind(begin, place, recovered)
+            recovered = begun_behind(begin, place, recovered)
             header = SegmentHeader(
                 recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema,
@@ -273,7 +273,7 @@ class Log(LogConsumers, LogAppender):
                     _release(self._directory, self._archive)
 
     def _note_exception(self) -> None:
-        _log_loss(self._writer)
+        log_loss(self._writer)
 
     @contextlib.contextmanager
     def _atomic_step(self) -> Iterator[None]:
@@ -428,9 +428,7 @@ class Log(LogConsumers, LogAppender):
 
     @term.setter
     def term(self, value: int) -> None:
-        value = whole_number(value, "a term")
-        if value > _INDEX_MAX:
-            raise InvalidArgument(f"term {value} is above the highest term that a log can store")
+        value = checked_term(value)
         self._require_open()
         self._writer.term = value
 
@@ -452,8 +450,8 @@ class Log(LogConsumers, LogAppender):
             state["archive"] = {"pending_segments": len(pending), "pending_bytes": sum(pending),
                                 **self._archive.stats()}
         return {
-            "path": self._path, "last": str(self.last), "durable": str(self.durable), "first_index": self.first_index,
-            "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
+            "path": self._path, "last": str(self._writer.last), "durable": str(self.durable),
+            "first_index": self.first_index, "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
             "closed_bytes": sum(f.bytes for f in segments if not f.is_open), "anchors": len(self.anchors), **state,
             "consumers": {name: lag._asdict() for name, lag in self.consumers().items()},
         }
@@ -621,7 +619,7 @@ class Log(LogConsumers, LogAppender):
             return int(state["durable_index"])
         archived = 0 if self._archive is None else self._archive.archived
         synced = (f.last_index for f in reversed(segments) if f.sequence <= archived and f.last_index is not None)
-        return min(int(state["written_index"]), next(synced, _INDEX_MAX))
+        return min(int(state["written_index"]), next(synced, INDEX_MAX))
 
     def truncate_after(self, index: int) -> None:
         """Durably remove all entries above `index`. The next entry gets `index + 1`, and consumers move back to it.
@@ -640,17 +638,7 @@ class Log(LogConsumers, LogAppender):
             self._require_directory()
             self.flush()
             self._require_open()        # a signal's handler may have closed it while this waited
-            state = self._writer.state
-            first = self.first_index
-            if index > state["written_index"]:
-                raise NotYetWritten(f"index {index} is past the log's last index, {state['written_index']}",
-                                    path=self._path)
-            if index < 0:
-                raise InvalidArgument(f"index {index} is negative")
-            # Without its last operation kept, a log would not know after reopening where it goes on.
-            if index < first and not (index == 0 and first == 1):
-                raise Collected(f"index {index} is below the log's first retained index, {first}", path=self._path)
-            if index == state["written_index"]:
+            if not self._needs_truncation(index, self._writer.written_index):
                 return
             with self._atomic_step():
                 # Record the cut before and after it: a reader that starts in between must notice the second record.
@@ -663,6 +651,18 @@ class Log(LogConsumers, LogAppender):
                     raise
                 finally:
                     self._reading.truncations.add(index)
+
+    def _needs_truncation(self, index: int, last: int) -> bool:
+        """Raises as truncate_after() does for an invalid index."""
+        first = self.first_index
+        if index > last:
+            raise NotYetWritten(f"index {index} is past the log's last index, {last}", path=self._path)
+        if index < 0:
+            raise InvalidArgument(f"index {index} is negative")
+        # Without its last operation kept, a log would not know after reopening where it goes on.
+        if index < first and not (index == 0 and first == 1):
+            raise Collected(f"index {index} is below the log's first retained index, {first}", path=self._path)
+        return index < last
 
     def _cut(self, index: int) -> None:
         if self._archive is not None:
@@ -686,9 +686,7 @@ class Log(LogConsumers, LogAppender):
             if isinstance(error, NoSpace) or number in (errno.ENOSPC, errno.EDQUOT):
                 self._begin_again()
                 if not isinstance(error, NoSpace):
-                    raise NoSpace("not enough disk space to truncate the log", path=self._path,
-                                  intact=f"the log ends at index {self._recovered.last.index}",
-                                  advice="free space and truncate again") from error
+                    raise no_space_to_truncate(self._path, self._recovered.last.index) from error
                 return
         except NoSpace:
             raise
@@ -753,18 +751,15 @@ def _serialised(message: Any) -> bytes:
     return data
 
 
-def _begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recovered:
-    """Return `recovered`, with `begin` as the last OpId if the log is empty.
+def checked_term(value: int) -> int:
+    if (value := whole_number(value, "a term")) > INDEX_MAX:
+        raise InvalidArgument(f"term {value} is above the highest term that a log can store")
+    return value
 
-    Raises InvalidArgument if no index is left.
-    """
-    if begin is not None and recovered.last.index == 0:
-        if not 0 <= begin.index < _INDEX_MAX - 1:
-            raise InvalidArgument(f"a log cannot begin after operation {begin}", path=path)
-        recovered = dataclasses.replace(recovered, last=begin)
-    if recovered.last.index >= _INDEX_MAX:
-        raise InvalidArgument(f"the log is full: operation {recovered.last} has the highest possible index", path=path)
-    return recovered
+
+def no_space_to_truncate(path: str, last_index: int) -> NoSpace:
+    return NoSpace("not enough disk space to truncate the log", path=path, intact=f"the log ends at index {last_index}",
+                   advice="free space and truncate again")
 
 
 def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
@@ -811,11 +806,11 @@ def _close_writer(writer: LogWriter) -> None:
     writer.raise_if_lost()
 
 
-def _log_loss(writer: LogWriter) -> None:
+def log_loss(writer: LogWriter) -> None:
     """Log a warning about lost entries, for callers that cannot raise or are already handling an exception."""
     try:
         writer.raise_if_lost()
-    except (NoSpace, OutOfMemory) as error:
+    except (NoSpace, OutOfMemory, LogPoisoned) as error:
         _warn(str(error))
 
 
@@ -846,7 +841,7 @@ def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: Archive 
         except KuduStorageError:
             pass        # callers that waited for these entries were notified
         finally:
-            _log_loss(writer)
+            log_loss(writer)
             if writer.waiters is not None:
                 writer.waiters.close()
             _release(directory, archive)

@@ -25,16 +25,17 @@ class LogDirectory:
 
     Args:
         create: Create the log if there is none.
+        is_shared: Share the lock with the other processes of a shared log.
 
     Raises:
         NotFound, LogLocked, DiskError.
     """
 
-    def __init__(self, path: str, create: bool, disk: Disk) -> None:
+    def __init__(self, path: str, create: bool, disk: Disk, *, is_shared: bool = False) -> None:
         self.path = path
         self.disk = disk
         self.key: DirectoryKey | None = None        # set by the opener of an encrypted log
-        self.lock = _lock(path, create, disk)
+        self.lock = _lock(path, create, disk, fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX)
         self.identity = _identity(os.fstat(self.lock.fd))
 
     @property
@@ -87,7 +88,7 @@ def require_log(directory: str, create: bool) -> None:
         raise no_log(directory, "create=True to create a log")
 
 
-def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
+def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
     """Lock the directory against other writers, in this process and in others.
 
     The lock file is never removed: it marks a log even without segments (nothing appended yet, or all truncated).
@@ -104,7 +105,7 @@ def _lock(directory: str, create: bool, disk: Disk) -> LockFile:
         raise DiskError(f"cannot open the log's directory for writing: {LOCK_NAME}: {error.strerror}",
                         path=directory) from error
     try:
-        fcntl.flock(lock.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(lock.fd, kind | fcntl.LOCK_NB)
         if not there:
             disk.sync_dir(directory)
     except BaseException as error:

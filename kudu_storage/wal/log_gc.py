@@ -45,9 +45,10 @@ class ClosedSegments:
                                     path=segment.path)
             return replace(facts_of(segment), sequence=sequence)
 
-    def forget(self, sequence: int) -> None:
-        """Forget a segment that was removed."""
-        self._facts = [facts for facts in self._facts if facts.sequence != sequence]
+    def forget_below(self, sequence: int) -> None:
+        """Forget the segments that were removed."""
+        self._facts = [facts for facts in self._facts if facts.sequence >= sequence]
+        self._known_sequence = max(self._known_sequence, sequence - 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +94,7 @@ class Collector:
 
     def _remove(self, sequence: int, closed: ClosedSegments) -> None:
         self.disk.unlink(self.reading.path_of(sequence))
-        closed.forget(sequence)
+        closed.forget_below(sequence + 1)
         try:
             # One by one: a crash must not bring back an older segment when a younger one is gone.
             self.disk.sync_dir(self.reading.path)

@@ -18,7 +18,7 @@ import struct
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from kudu_storage._native.base.crc32c import crc32c
@@ -44,6 +44,7 @@ from kudu_storage.wal.segment_end import classify_end
 from kudu_storage.wal.segment_rewrite import TEMPORARY_PREFIX, rewrite_segment
 from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 
+INDEX_MAX: Final = 1 << 62
 SECTOR_BYTES: Final = 512
 ENTRY_HEADER_BYTES: Final = 16
 _PIECE_BYTES: Final = MIB
@@ -90,6 +91,20 @@ def _recover(directory: str, disk: Disk, tablet_id: bytes | None) -> Recovered:
             disk.unlink(file.path)
         _remove_temporaries(directory, disk)
         return _settle(directory, found, disk)
+
+
+def begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recovered:
+    """Return `recovered`, with `begin` as the last OpId if the log is empty.
+
+    Raises InvalidArgument if no index is left.
+    """
+    if begin is not None and recovered.last.index == 0:
+        if not 0 <= begin.index < INDEX_MAX - 1:
+            raise InvalidArgument(f"a log cannot begin after operation {begin}", path=path)
+        recovered = replace(recovered, last=begin)
+    if recovered.last.index >= INDEX_MAX:
+        raise InvalidArgument(f"the log is full: operation {recovered.last} has the highest possible index", path=path)
+    return recovered
 
 
 @contextmanager

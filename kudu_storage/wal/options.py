@@ -109,7 +109,7 @@ def check_shared(shared: bool, *, read_only: bool, disk: object, timeout: object
         raise InvalidArgument("read_only=True and shared=True exclude each other",
                               advice="shared=True alone, which reads the latest writes of all processes")
     if disk is not None:
-        raise InvalidArgument("a disk cannot be given with shared=True, because another process may do the writing")
+        raise InvalidArgument("a disk cannot be given with shared=True, because other processes write the same files")
 
 
 def _durability(text: str) -> tuple[int, float]:

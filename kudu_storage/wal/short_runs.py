@@ -3,7 +3,7 @@
 Each opening that writes leaves a segment. Log GC is overdue once the segments of OPENINGS_MAX of them are retained.
 
 U1  A program can take its anchors only after opening. So log GC at opening keeps what the previous opening anchored.
-U2  It also keeps the newest segments, in which the guests of a shared directory's last owner look up their writes.
+U2  It also keeps the newest segments, in which the guests of a shared tablet's last owner look up their writes.
 """
 from __future__ import annotations
 

@@ -10,7 +10,6 @@ May not touch: files, except to read them.
 from __future__ import annotations
 
 import math
-import os
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
@@ -21,7 +20,9 @@ from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
+from kudu_storage.process.event_waiter import EventWaiter
 from kudu_storage.wal.abandoned import waiting_thread
+from kudu_storage.wal.log_reader import Source, View
 
 if TYPE_CHECKING:
     from kudu_storage.wal.log import Log
@@ -42,13 +43,14 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._index = 0                         # of the next entry; 0: not begun
         self._truncations = 0                         # cuts and replacements that this follower knows of
         self._now: Iterator[Entry] | None = None        # entries that are there
+        self._source: Source | None = None      # of those
         self._part: deque[Entry] = deque()      # the same, for an event loop
         self._busy = False                      # a task awaits the next one
         self._pacer = Pacer()
 
     def close(self) -> None:
         """Release the log. Further iteration ends at once."""
-        self._log = self._now = None
+        self._log = self._now = self._source = None
         self._part.clear()
 
     async def aclose(self) -> None:
@@ -76,9 +78,18 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         log._require_open()                     # closed with entries that this follower has not seen: it is notified
         return True
 
+    def _view_of(self, log: Log) -> View:
+        return log._view
+
     def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:
-        source = log._reading.source(log._view, self._truncations)
-        return EntryIterator(source, self._index, log._writer.written_index, max_bytes)
+        self._source = log._reading.source(self._view_of(log), self._truncations)
+        return EntryIterator(self._source, self._index, log._writer.written_index, max_bytes)
+
+    def _drop_entries(self) -> None:
+        """Their source may have gone on after a truncation above the entries that were returned until then."""
+        if self._source is not None:
+            self._truncations = self._source.truncation_count
+        self._now = self._source = None
 
     def _require_to_come(self, log: Log, error: Collected | NotYetWritten) -> None:
         """Raise `error` unless the next entry is still to come, in which case a truncation caused it.
@@ -107,14 +118,14 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
                     self._index = entry.index + 1
                     return entry
                 except StopIteration:
-                    self._now = None
+                    self._drop_entries()
                 except (Collected, NotYetWritten) as error:
-                    self._now = None
+                    self._drop_entries()
                     if log is None:
                         raise
                     self._require_to_come(log, error)
                 except BaseException:
-                    self._now = None            # what it gave last did not arrive: it is read again
+                    self._drop_entries()        # what it gave last did not arrive: it is read again
                     raise
             log = self._log
             if log is None:
@@ -176,7 +187,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     async def _read_part(self, log: Log) -> None:
         from kudu_storage.wal.log_waiters import aside
 
-        entries = self._entries(log, _PART_BYTES)
+        entries, self._source = self._entries(log, _PART_BYTES), None
         try:
             if log._writer.cached(self._index) is not None:
                 self._part.extend(list(entries))        # all or none: what fails halfway may have been replaced
@@ -204,15 +215,10 @@ def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
     if not may_yield():
         writer.wait_written(index, timeout_s)
         return
-    import selectors  # The patched module has the selector that yields.
-
-    fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-    try:
-        if not writer.notify_written(fd, index):
-            with selectors.DefaultSelector() as selector:
-                selector.register(fd, selectors.EVENT_READ)
-                selector.select(timeout_s)
-    finally:
-        writer.forget(fd)
-        os.close(fd)
+    with EventWaiter() as waiter:
+        try:
+            if not writer.notify_written(waiter.fd, index):
+                waiter.wait(timeout_s)
+        finally:
+            writer.forget(waiter.fd)
     writer.wait_written(index, 0)

@@ -20,7 +20,6 @@ from support.waiting import wait_until
 from support.web_servers import EXAMPLES, NO_RESPONSE, WebServer, running_clients
 
 from kudu_storage import Log
-from kudu_storage.fs.files.layout import OWNER_LOCK_NAME
 from kudu_storage.wal.consumer_positions import consumer_path
 
 pytestmark = pytest.mark.real_time
@@ -86,9 +85,9 @@ class Load:
 @pytest.mark.parametrize("options", ["", "--preload", "-k gevent", "-k gevent --preload"])
 def test_each_message_is_delivered_once_although_workers_are_killed(tmp_path: Path, options: str) -> None:
     directory = tmp_path / "data/outbox"
-    locks = {"owner": directory / OWNER_LOCK_NAME, "consumer": Path(consumer_path(str(directory), "delivery"))}
+    turn = Path(consumer_path(str(directory), "delivery"))
     choices = random.Random(options)
-    faults = ["owner", "owner", "owner", "consumer", "consumer", "any", "any", "reload", "reload"]
+    faults = ["master", "consumer", "consumer", "any", "any", "any", "any", "reload", "reload"]
     choices.shuffle(faults)
 
     def wait_for_messages() -> None:
@@ -106,13 +105,13 @@ def test_each_message_is_delivered_once_although_workers_are_killed(tmp_path: Pa
                     server.reload(WORKERS)
                 elif fault == "any":
                     server.kill_one(choices.choice(server.workers(WORKERS)))
-                elif (victim := server.lock_holder(locks[fault])) != server.process.pid:
-                    server.kill_one(victim)
-                else:       # With --preload, the master is the owner. Its workers take over, and then exit.
+                elif fault == "consumer":
+                    server.kill_one(server.lock_holder(turn))
+                else:       # With --preload, it has the log open too. Its workers go on, and then exit.
                     workers = server.workers(WORKERS)
-                    server.kill_one(victim)
+                    server.kill_one(server.process.pid)
                     count = len(load.acknowledged) + MESSAGES_PER_STEP
-                    wait(lambda: not server.pids() or len(load.acknowledged) >= count, "a takeover")    # noqa: B023
+                    wait(lambda: not server.pids() or len(load.acknowledged) >= count, "messages")    # noqa: B023
                     for pid in workers:     # A sync worker misses its master's end while requests are waiting.
                         with contextlib.suppress(ProcessLookupError):
                             os.kill(pid, signal.SIGTERM)

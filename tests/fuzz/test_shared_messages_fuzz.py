@@ -8,15 +8,16 @@ import random
 
 import pytest
 from support.effort import tries
+from support.sharing import people_schema
 
-from kudu_storage import Log
+from kudu_storage import Log, Tablet
 from kudu_storage.errors import Unsupported
 from kudu_storage.shared._wire import message, take_messages
 from kudu_storage.shared.messages import REQUEST, decode, encode
 
-REQUESTS = [("append", ([b"entry"],)), ("read", (1, None, None, None, 0)), ("log", ("get", (1,), {})),
+REQUESTS = [("look_up", ("get", (1,), None)), ("read", (1, None, None, None, 0)), ("log", ("get", (1,), {})),
             ("anchor", (1, 1, "audit")), ("read_batches", (1, 1, 100)), ("release", (1,)), ("flush", ()),
-            ("withdraw", (1, True)), ("expect_appends", ({1: bytes(24)},)), ("status", ())]
+            ("withdraw", (1, True)), ("describe", (0,)), ("status", ())]
 VALUES = [None, -1, 0, 1 << 70, 0.5, "", "close", b"\xff", [], [None], (), (1, 2), {}]
 
 
@@ -40,15 +41,16 @@ def test_a_message_can_name_only_values(value):
 
 def test_a_corrupt_request_leaves_the_owner_serving(tmp_path):
     luck = random.Random(2)
-    with Log.open(tmp_path, create=True, shared=True), Log.open(tmp_path, shared=True) as guest:
-        guest.append(b"first").wait()
+    with Tablet.create(tmp_path, people_schema(), shared=True), Tablet.open(tmp_path, shared=True) as guest:
+        guest.new_session("sync").apply(guest.new_insert((1, "first")))
         for _ in range(tries(400)):
             name, arguments = luck.choice(REQUESTS)
             body = encode((name, [luck.choice(VALUES) if luck.random() < 0.4 else own for own in arguments]))
             if luck.random() < 0.3:
                 body = body[:luck.randrange(len(body))]
-            connection = guest._link._election._greet(lambda: None)
+            connection = guest._membership.link._election._greet(lambda: None)
             with contextlib.closing(connection):
                 connection.send(message(REQUEST, 1, body))
                 assert connection.receive()
-        assert bytes(guest.get(guest.append(b"last").wait().last.index)) == b"last" and bytes(guest.get(1)) == b"first"
+        guest.new_session("sync").apply(guest.new_insert((2, "last")))
+        assert guest.get_many([1, 2]) == [(1, "first"), (2, "last")]

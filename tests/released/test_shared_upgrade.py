@@ -1,7 +1,11 @@
-"""During an upgrade by reload, workers of the previous release and of this one share a directory. No request fails."""
+"""During an upgrade by reload, workers of the previous release and of this one use a directory. No request fails.
+
+They share a tablet. Of a log, the later ones wait until the earlier ones have closed it.
+"""
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import subprocess
 import sys
@@ -21,22 +25,27 @@ import itertools, os, sys, threading
 import kudu_storage, kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
 
-name, packages = sys.argv[1:]
+name, packages, kind = sys.argv[1:]
 assert not packages or kudu_storage.__file__.startswith(packages)
 builder = kudu.schema_builder()
 builder.add_column("id", kudu.string, nullable=False, primary_key=True)
 builder.add_column("count", kudu.int64)
-log = Log.open("log", create=True, shared=True, auto_gc=True)
-tablet = Tablet.open("table", create=builder.build(), shared=True)
+print("opening", flush=True)
+if kind == "log":
+    log = Log.open("log", create=True, shared=True, auto_gc=True)
+else:
+    tablet = Tablet.open("table", create=builder.build(), shared=True)
 written, progress, is_ending = [], threading.Semaphore(0), False
 threading.excepthook = lambda failure: (sys.excepthook(*failure[:3]), os._exit(1))
 
 def write():
     while not is_ending:
         key = f"{name} {len(written)}"
-        log.append(key.encode()).wait()
-        tablet.new_session("sync").apply(tablet.new_insert((key, 0)))
-        assert tablet.increment(key, {"count": 1}) == {"count": 1}
+        if kind == "log":
+            log.append(key.encode()).wait()
+        else:
+            tablet.new_session("sync").apply(tablet.new_insert((key, 0)))
+            assert tablet.increment(key, {"count": 1}) == {"count": 1}
         written.append(key)
         progress.release()
 
@@ -46,13 +55,15 @@ for _ in sys.stdin:
     while len(written) < before + 5:
         progress.acquire()
     key = written[-1]
-    with tablet.transaction(timeout=60) as transaction:
-        transaction.update({"id": key, "count": 1}, expect={"count": 1})
-    assert tablet.get(key) == (key, 1) and tablet.scan(tablet["id"] == key).read_all_tuples() == [(key, 1)]
-    with log.consumer(name, timeout=60) as entries:
-        next(entry for entry in entries if bytes(entry) == key.encode())
-    assert log.stats()["last"] and tablet.stats()["table"] == "table"
-    tablet.flush()
+    if kind == "log":
+        with log.consumer(name, timeout=60) as entries:
+            next(entry for entry in entries if bytes(entry) == key.encode())
+    else:
+        with tablet.transaction(timeout=60) as transaction:
+            transaction.update({"id": key, "count": 1}, expect={"count": 1})
+        assert tablet.get(key) == (key, 1) and tablet.scan(tablet["id"] == key).read_all_tuples() == [(key, 1)]
+        assert tablet.log.stats()["last"] and tablet.stats()["table"] == "table"
+        tablet.flush()
     print(len(written), flush=True)
 is_ending = True
 writer.join()
@@ -61,7 +72,8 @@ print(len(written), flush=True)
 
 
 @pytest.mark.parametrize("releases", [("old", "new"), ("new", "old")], ids=["upgrade", "rollback"])
-def test_workers_of_two_releases_share_a_log_and_a_tablet(tmp_path, releases):
+@pytest.mark.parametrize("kind", ["log", "tablet"])
+def test_workers_of_two_releases_replace_each_other(tmp_path, releases, kind):
     packages = cache_dir().with_name(f"release-{PREVIOUS_RELEASE}-{sys.implementation.cache_tag}")
     if not packages.is_dir():
         pytest.skip("needs the previous release; run .ci/build-release")
@@ -69,12 +81,15 @@ def test_workers_of_two_releases_share_a_log_and_a_tablet(tmp_path, releases):
     def start(name):
         own = str(packages) if name.startswith("old") else ""
         workers[name] = stack.enter_context(subprocess.Popen(
-            [sys.executable, "-c", WORKER, name, own], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            text=True, env={**os.environ, "PYTHONPATH": own} if own else None))
+            [sys.executable, "-c", WORKER, name, own, kind], cwd=tmp_path, stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": own} if own else None))
         stack.callback(workers[name].kill)
+        assert workers[name].stdout.readline() == "opening\n"
 
     def use_all():
         for name, worker in workers.items():
+            if kind == "log" and name[:3] != next(iter(workers))[:3]:
+                continue
             print(file=worker.stdin, flush=True)
             counts[name] = int(worker.stdout.readline())
 
@@ -89,8 +104,12 @@ def test_workers_of_two_releases_share_a_log_and_a_tablet(tmp_path, releases):
             assert worker.returncode == 0
             use_all()
 
-    with Log.open(tmp_path / "log") as log, Tablet.open(tmp_path / "table") as tablet:
-        keys = [payload.decode() for payload in log.payloads()]
-        assert sorted(tablet.scanner()) == sorted((key, 1) for key in keys)
+    if kind == "log":
+        with Log.open(tmp_path / "log") as log:
+            keys = [payload.decode() for payload in log.payloads()]
+        assert [release for release, _ in itertools.groupby(key[:3] for key in keys)] == list(releases)
+    else:
+        with Tablet.open(tmp_path / "table") as tablet:
+            keys = sorted((key for key, count in tablet.scanner() if count == 1), key=lambda key: int(key.split()[1]))
     for name, count in counts.items():
         assert [key for key in keys if key.startswith(name)] == [f"{name} {number}" for number in range(count)]

@@ -35,7 +35,8 @@ ARROWS = {
         "embedded_tablet": "_native background table query changes fs wal cfile tablet tablet_copy_files replay "
                            "tablet_lifecycle",
         "embedded_backup": "_native object_stores fs wal cfile tablet replay tablet_lifecycle embedded_tablet",
-        "shared": "_native background table changes fs wal tablet embedded_tablet",
+        "shared_log": "_native background fs wal",
+        "shared": "_native background table changes fs wal tablet embedded_tablet shared_log",
         "directories": "_native table query fs wal tablet embedded_tablet",
         "tablet_replica_files": "_native fs wal tablet tablet_copy_files replay tablet_lifecycle",
         "rpc": "_native",
@@ -44,7 +45,7 @@ ARROWS = {
         "admin": "_native table rpc client",
         "backup": "_native table object_stores fs changes client admin",
         "cli": "_native table query row_files fs wal cfile tablet tablet_copy_files replay embedded_tablet directories "
-               "changes object_stores rpc keys client admin backup embedded_backup shared",
+               "changes object_stores rpc keys client admin backup embedded_backup shared shared_log",
     },
     "consensus": {
         "raft": "",

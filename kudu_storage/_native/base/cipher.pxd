@@ -20,3 +20,5 @@ cdef class ServerKey:
 cdef int apply_keystream(const AesKey* key, uint8_t* data, size_t size, int64_t offset) noexcept nogil
 # Draws a file key of `key_bytes`, and fills the ENCRYPTION_HEADER_BYTES of `header`. Returns 0 or -errno.
 cdef int new_file_key(const AesKey* server_key, int key_bytes, AesKey* key, uint8_t* header) noexcept nogil
+# Decrypts the file key in such a header. Returns 0 or -errno.
+cdef int read_file_key(const AesKey* server_key, const uint8_t* header, AesKey* key) noexcept nogil

@@ -178,6 +178,13 @@ cdef int new_file_key(const AesKey* server_key, int key_bytes, AesKey* key, uint
     return _fill_header(server_key, key, header)
 
 
+cdef int read_file_key(const AesKey* server_key, const uint8_t* header, AesKey* key) noexcept nogil:
+    if header[MAGIC_BYTES] > 2:
+        return -EBADMSG
+    key.size = 8 * (header[MAGIC_BYTES] + 2)
+    return _run(ECB, server_key, False, header + KEY_OFFSET, key.data, _padded_size(key), 0)
+
+
 # -- for Python --------------------------------------------------------------------------------------------------------
 cdef int _check(int status) except -1:
     if status == -ENOMEM:
@@ -238,8 +245,7 @@ cdef class ServerKey:
         cdef AesKey key
         if len(header) < ENCRYPTION_HEADER_BYTES or not header.startswith(MAGIC) or data[MAGIC_BYTES] > 2:
             raise BadFormat("the file's encryption header is missing or corrupt", path=path, offset=0)
-        key.size = 8 * (data[MAGIC_BYTES] + 2)
-        _check(_run(ECB, &self.key, False, data + KEY_OFFSET, key.data, _padded_size(&key), 0))
+        _check(read_file_key(&self.key, data, &key))
         return FileCipher(key.data[:key.size])
 
     def header_of(self, FileCipher cipher not None):

@@ -18,12 +18,12 @@ from libc.errno cimport EMFILE, ENFILE
 from libc.math cimport INFINITY, ceil
 from libc.stdint cimport uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
-from posix.unistd cimport close
 
 from kudu_storage._native.base.uninterrupted cimport close_window, open_window
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.errors import CalledWithin
+from kudu_storage.process.event_waiter import EventWaiter
 
 
 cdef extern from "Python.h":
@@ -108,23 +108,20 @@ cdef class Gate:
         return self._is_open
 
     cdef int _yield(self, double timeout_s) except -1:
-        import selectors  # The patched module has the selector that yields.
         import time
 
         try:
-            with selectors.DefaultSelector() as selector:
-                self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-                selector.register(self._fd, selectors.EVENT_READ)
-                if not self._is_open:
-                    selector.select(timeout_s)
+            with EventWaiter() as waiter:
+                self._fd = waiter.fd
+                try:
+                    if not self._is_open:
+                        waiter.wait(timeout_s)
+                finally:
+                    self._fd = -1
         except OSError as error:
             if error.errno not in (EMFILE, ENFILE):
                 raise
             time.sleep(min(timeout_s, _POLL_S))
-        finally:
-            if self._fd >= 0:
-                close(self._fd)
-                self._fd = -1
         return 0
 
 

@@ -27,6 +27,21 @@ cdef struct Epoch:
     int32_t error           # errno
     bint is_reported        # one of its tokens has raised the error to a caller; under the log's mutex
 
+# The ids of a batch of a shared log, which are known only when it is written. The group-commit leader sets them, and its token
+# reads them once it is settled.
+cdef struct Ids:
+    int64_t references
+    int64_t first_index
+    int64_t first_term
+    int64_t term                # of the last entry
+    uint64_t timestamp          # the highest
+    uint64_t encoded_timestamp  # that the queued batch has
+    bint is_given               # The caller has encoded the entries, so they are written as they are, or refused.
+    bint may_replace
+    bint is_refused
+    int64_t next_index          # what the log expected of a refused batch
+    int64_t least_term
+
 cdef struct Batch:
     int64_t references
     Batch* next             # in the queue, or among those kept for later
@@ -40,6 +55,7 @@ cdef struct Batch:
     uint8_t* bytes          # header room and body
     uint8_t* stored         # header room and compressed body, where the codec needs the GIL; else NULL
     size_t stored_bytes     # of the compressed body
+    Ids* ids                # a reference; NULL in an unshared log
 
 # One reference, everything else zero but the sizes; NULL: out of memory.
 cdef Batch* batch_new(size_t body_bytes) noexcept nogil
@@ -50,6 +66,11 @@ cdef void batch_drop(Batch* batch) noexcept nogil
 cdef inline void epoch_release(Epoch* epoch) noexcept nogil:
     if epoch != NULL and kudu_add(&epoch.references, -1) == 0:
         free(epoch)
+
+
+cdef inline void ids_release(Ids* ids) noexcept nogil:
+    if ids != NULL and kudu_add(&ids.references, -1) == 0:
+        free(ids)
 
 
 cdef inline void batch_retain(Batch* batch) noexcept nogil:

@@ -77,6 +77,7 @@ cdef Batch* batch_new(size_t body_bytes) noexcept nogil:
     batch.bytes = <uint8_t*> batch + sizeof(Batch)
     batch.stored = NULL
     batch.stored_bytes = 0
+    batch.ids = NULL
     return batch
 
 
@@ -87,6 +88,7 @@ cdef void batch_drop(Batch* batch) noexcept nogil:
     cdef int kind
     if batch.stored != NULL:
         free(batch.stored)
+    ids_release(batch.ids)
     if size <= SMALL_BYTES:
         free(batch)
         return

@@ -16,14 +16,16 @@ K7  Making a segment ahead of need never fails the log, and holds no thread that
     is closed, poisoned or full, and none for long when it is idle.
 K8  A log whose directory was deleted, or replaced by another, acknowledges nothing more: seen after each sync, by the segment's
     name, and before each new segment, by the directory's lock file. The other directory is not written to.
+K9  In a shared log (sharing.pyx), a failure fails all that is queued, as in K4, and the log is recovered before the next write.
+    The indexes are those of all processes. The log's keeper, a Python thread, writes in place of the pool.
 """
-from libc.errno cimport EIO, ENOMEM, ESTALE
+from libc.errno cimport EAGAIN, EIO, ENOMEM, ESTALE
 from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, int64_t, uint64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport strdup
 
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_store
+from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store, load_acquire
 from kudu_storage._native.base.disk cimport DiskOps
 from kudu_storage._native.base.posix cimport (
     CLOCK_MONOTONIC, c_write, monotonic_us, pthread_cond_broadcast, pthread_cond_destroy, pthread_cond_init,
@@ -40,7 +42,12 @@ from kudu_storage._native.wal.groups cimport (
     GROUP_BATCHES_MAX, Group, close_segment, drop_scratch, drop_segment, sync_group, sync_segment, write_group,
 )
 from kudu_storage._native.wal.index_writer cimport index_drop, index_flush
+from kudu_storage._native.wal.page cimport EVERY_WAITER, interrupt_event, note_failure, wait_for_event
 from kudu_storage._native.wal.segment_files cimport FIRST_ALLOCATION, OUT_OF_MEMORY, cut_segment, is_no_space
+from kudu_storage._native.wal.sharing cimport (
+    KEEPER_IS_NEEDED, LOCK_IS_BUSY, close_shared_segment, follow_page, forget_segment, release_group, sync_shared,
+    trim_shared_segment, write_shared,
+)
 from kudu_storage._native.wal.state cimport (
     AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, core_retain,
 )
@@ -50,6 +57,7 @@ cdef enum:
     GROUP_BYTES_MAX = 4 << 20
     LINGER_BYTES = 256 << 10            # this much queued is worth a group of its own
     LINGER_US = 1000
+    SEAL_PATIENCE_US = 1000000          # for the lock of a shared log; without its footer a segment is only recovered
 
 
 # -- life --------------------------------------------------------------------------------------------------------------
@@ -80,7 +88,22 @@ cdef void core_release(LogCore* core) noexcept nogil:
     free(core)
 
 
+cdef inline bint _is_shared(const LogCore* core) noexcept nogil:
+    return core.sharing.page != NULL
+
+
+cdef void core_lock(LogCore* core) noexcept nogil:
+    pthread_mutex_lock(&core.mutex)
+    if _is_shared(core):
+        follow_page(core)
+
+
 # -- appending ---------------------------------------------------------------------------------------------------------
+cdef inline bint _can_pump(const LogCore* core) noexcept nogil:
+    """Whether a thread would find something that it can write. Call with the mutex held."""
+    return not core.pumping and core.queue_first != NULL and not core.sharing.needs_keeper
+
+
 cdef inline bint _is_much(const LogCore* core) noexcept nogil:
     """Worth a group that no thread waits for yet. One batch alone is not: its appender may be about to wait, and write it."""
     return core.queued_bytes >= LINGER_BYTES and core.queue_first != core.queue_last
@@ -101,7 +124,11 @@ cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexce
         return APPEND_FULL
     batch.serial = core.next_serial
     core.next_serial += 1
-    if batch.kind == ENTRY_REPLICATE:
+    if batch.ids != NULL:
+        if not batch.ids.is_given:
+            core.sharing.queued_count += batch.count
+            kudu_add(&core.next_index, batch.count)
+    elif batch.kind == ENTRY_REPLICATE:
         kudu_store(&core.next_index, batch.first_index + batch.count)
         core.term = batch.term
         core.last_term = batch.term
@@ -143,8 +170,12 @@ cdef TokenState core_token_state(LogCore* core, const Epoch* epoch, int64_t seri
 
 # -- pumping -----------------------------------------------------------------------------------------------------------
 cdef void _poison(LogCore* core, int error, const char* what) noexcept nogil:
-    """Call with the mutex held (K3)."""
-    if core.poison_errno == 0:
+    """Call with the mutex held (K3). In a shared log, only the group-commit leader calls it (K9)."""
+    if _is_shared(core) and error != ESTALE:
+        core.poison_what = what
+        if core.queue_first != NULL:
+            _fail_queue(core, error if error else EIO)
+    elif core.poison_errno == 0:
         core.poison_errno = error if error else EIO
         core.poison_what = what
         if error == ESTALE:
@@ -168,7 +199,7 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     cdef Batch* batch
     cdef Epoch* fresh = <Epoch*> calloc(1, sizeof(Epoch))
     if fresh == NULL:
-        _poison(core, EIO, b"ran out of memory while failing the queued batches")
+        core.poison_errno, core.poison_what = EIO, b"ran out of memory while failing the queued batches"
         return
     fresh.references = 1
     core.epoch.error = error
@@ -183,6 +214,7 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
         core.queued_bytes -= batch_memory(batch)
         batch_release(batch)
     core.queue_last = NULL
+    core.sharing.queued_count = 0
     core.next_serial = core.written_serial + 1      # the tokens of before are told apart by their epoch
     core.eager_serial = core.written_serial
     kudu_store(&core.next_index, core.written_index + 1)
@@ -195,7 +227,7 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
                                       and core.unreported[core.unreported_count - 1] != core.written_index):
         core.unreported[core.unreported_count] = core.written_index
         core.unreported_count += 1
-    if error != ENOMEM:
+    if is_no_space(-error):
         core.no_space_count += 1
 
 
@@ -248,8 +280,31 @@ cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil
     cache_trim(&core.cache, core.written_index)
 
 
+cdef void _finish_shared_group(LogCore* core, Group* group) noexcept nogil:
+    """Like _finish_group(). The cache gets the batches as they were written, unless they were truncated meanwhile."""
+    cdef Batch* batch
+    cdef int i
+    follow_page(core)
+    for i in range(group.count):
+        batch = core.queue_first
+        core.queue_first = batch.next
+        core.queued_bytes -= batch_memory(batch)
+        core.written_serial = batch.serial
+        if not batch.ids.is_given:
+            core.sharing.queued_count -= batch.count
+        if batch.kind == ENTRY_REPLICATE and not batch.ids.is_refused and core.sharing.history == core.sharing.cached_history:
+            cache_put(&core.cache, group.batches[i])
+        batch_release(batch)
+    if core.queue_first == NULL:
+        core.queue_last = NULL
+    core.durable_serial = core.written_serial       # The page says what is durable. This only settles the tokens.
+    cache_trim(&core.cache, core.written_index)
+
+
 cdef void _note_durable(LogCore* core) noexcept nogil:
     """All that is written is synced. Call with the mutex held."""
+    if _is_shared(core):
+        return
     core.durable_index = core.written_index
     core.durable_term = core.written_term
     core.durable_serial = core.written_serial
@@ -257,6 +312,9 @@ cdef void _note_durable(LogCore* core) noexcept nogil:
 
 cdef void _show(LogCore* core) noexcept nogil:
     """Let readers see the segment as it is now. The group-commit leader calls it with the mutex held."""
+    if _is_shared(core):
+        follow_page(core)
+        return
     if core.fd < 0 or core.segment_entries == 0:
         core.seen_since_us = 0
     elif core.seen_since_us == 0 or core.seen_sequence != core.sequence:
@@ -276,7 +334,7 @@ cdef void _drop_listeners(LogCore* core, bint settled_only, int fd) noexcept nog
     while place[0] != NULL:
         listener = place[0]
         if settled_only:
-            if core_token_state(core, NULL, 0, listener.index) == TOKEN_PENDING:
+            if core_token_state(core, listener.epoch, listener.serial, listener.index) == TOKEN_PENDING:
                 place = &listener.next
                 continue
             c_write(listener.fd, &one, 8)
@@ -288,8 +346,10 @@ cdef void _drop_listeners(LogCore* core, bint settled_only, int fd) noexcept nog
 
 
 cdef bint core_listen(LogCore* core, Listener* listener) noexcept nogil:
-    if core_token_state(core, NULL, 0, listener.index) != TOKEN_PENDING:
+    if core_token_state(core, listener.epoch, listener.serial, listener.index) != TOKEN_PENDING:
         return True
+    if listener.epoch == NULL:
+        _wake_keeper(core)
     listener.next = core.listeners
     core.listeners = listener
     return False
@@ -315,9 +375,73 @@ cdef void _announce(LogCore* core) noexcept nogil:
 
 cdef void core_pump(LogCore* core) noexcept nogil:
     pthread_mutex_lock(&core.mutex)
-    if not core.pumping:
+    if _can_pump(core):
         _pump(core, core.next_serial - 1)
     pthread_mutex_unlock(&core.mutex)
+
+
+cdef void _note_failed_write(LogCore* core, int64_t status) noexcept nogil:
+    if is_no_space(status) or status == OUT_OF_MEMORY:
+        if core.unsynced_since_us == 0 and core.durability != DURABILITY_OS:
+            _note_durable(core)     # the cut was synced, and all before it
+        _fail_queue(core, ENOMEM if status == OUT_OF_MEMORY else <int> -status)
+    else:
+        _poison(core, <int> -status, b"a write failed")
+
+
+cdef void _write_group(LogCore* core) noexcept nogil:
+    """Write, sync and settle what is queued. The group-commit leader calls it with the mutex held, and releases that meanwhile."""
+    cdef Group group
+    cdef int64_t status
+    cdef int synced = 0
+    _take_group(core, &group)
+    pthread_mutex_unlock(&core.mutex)
+    status = write_group(core, &group)
+    if status == 0:
+        synced = sync_group(core)
+    pthread_mutex_lock(&core.mutex)
+    if status < 0:
+        _note_failed_write(core, status)
+    elif synced < 0:
+        _poison(core, -synced, b"a sync failed")
+    else:
+        _finish_group(core, &group, core.unsynced_since_us == 0 and core.durability != DURABILITY_OS)
+        ahead_want(core)
+
+
+cdef bint _write_shared_group(LogCore* core) noexcept nogil:
+    """Like _write_group(). Returns False if the group has to wait for another process or for the keeper."""
+    cdef Group group
+    cdef int64_t status
+    cdef int synced = 0
+    _take_group(core, &group)
+    pthread_mutex_unlock(&core.mutex)
+    status = write_shared(core, &group)
+    if status == 0 and (core.durability == DURABILITY_FSYNC or core.unsynced_since_us and (
+            group.batches[0].count == 0 or monotonic_us() - core.unsynced_since_us >= core.interval_us)):
+        synced = sync_shared(core)
+    pthread_mutex_lock(&core.mutex)
+    if _is_postponed(core, status):
+        return False
+    if status < 0:
+        follow_page(core)
+        _note_failed_write(core, status)
+        return True
+    if synced < 0:
+        _poison(core, -synced, b"a sync failed")
+    else:
+        _finish_shared_group(core, &group)
+    release_group(&group, 0, group.count)
+    return True
+
+
+cdef bint _is_postponed(LogCore* core, int64_t status) noexcept nogil:
+    """Whether a status says to try again later. It calls the keeper if that is needed. Call with the mutex held."""
+    if status == KEEPER_IS_NEEDED:
+        core.sharing.needs_keeper = True
+        _wake_keeper(core)
+        pthread_cond_signal(&core.work)
+    return status == KEEPER_IS_NEEDED or status == LOCK_IS_BUSY
 
 
 cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
@@ -325,38 +449,21 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
 
     Up to the group that has the batch `last_serial`: no thread writes for others for ever. What came meanwhile is the pool's.
     """
-    cdef Group group
-    cdef int64_t status
-    cdef int synced
-    cdef bint wrote, refused = False
+    cdef int64_t refusals = core.refusals
+    cdef bint goes_on = True
     core.pumping = True
-    while core.queue_first != NULL and core.queue_first.serial <= last_serial and core.poison_errno == 0:
-        _take_group(core, &group)
-        pthread_mutex_unlock(&core.mutex)
-        status = write_group(core, &group)
-        wrote = status == 0
-        synced = 0
-        if wrote:
-            synced = sync_group(core)
-        pthread_mutex_lock(&core.mutex)
-        if not wrote:
-            if is_no_space(status) or status == OUT_OF_MEMORY:
-                if core.unsynced_since_us == 0 and core.durability != DURABILITY_OS:
-                    _note_durable(core)     # the cut was synced, and all before it
-                _fail_queue(core, ENOMEM if status == OUT_OF_MEMORY else <int> -status)
-                refused = True
-            else:
-                _poison(core, <int> -status, b"a write failed")
-        elif synced < 0:
-            _poison(core, -synced, b"a sync failed")
+    while goes_on and core.queue_first != NULL and core.queue_first.serial <= last_serial and core.poison_errno == 0:
+        if _is_shared(core):
+            goes_on = _write_shared_group(core)
         else:
-            _finish_group(core, &group, core.unsynced_since_us == 0 and core.durability != DURABILITY_OS)
-            ahead_want(core)
+            _write_group(core)
         _show(core)
         _announce(core)
         if core.roll_sequence:
             _roll(core)
     core.pumping = False
+    if _is_shared(core):
+        follow_page(core)
     if core.unsynced_since_us and core.poison_errno == 0:
         _sync_in_time(core)
     if core.poison_errno:
@@ -365,7 +472,7 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
         pthread_cond_broadcast(&core.progress)      # one of them may have to pump now
     if _is_wanted(core) and core.poison_errno == 0 and not core.closing:
         core_schedule(core)
-    if refused or core.poison_errno:
+    if core.refusals != refusals or core.poison_errno:
         ahead_drop(core)           # its space may be what is wanted
     elif core.fd >= 0 and core.allocated - core.offset > FIRST_ALLOCATION and not core.closing:
         watch_idle(core)
@@ -375,16 +482,18 @@ cdef void _roll(LogCore* core) noexcept nogil:
     """Close the segment that core_roll() asked for. The group-commit leader calls it with the mutex held."""
     cdef int status = 0
     cdef int64_t sequence = core.roll_sequence
-    if core.seen_since_us and core.sequence == sequence and core.poison_errno == 0:
+    if core.seen_since_us and core.seen_sequence == sequence and core.poison_errno == 0:
         pthread_mutex_unlock(&core.mutex)
-        status = close_segment(core)
+        status = close_shared_segment(core, sequence) if _is_shared(core) else close_segment(core)
         pthread_mutex_lock(&core.mutex)
-        if status < 0 and not is_no_space(status):
+        if _is_postponed(core, status):
+            status = -EAGAIN
+        elif status < 0 and not is_no_space(status):
             _poison(core, -status, b"closing the segment failed")
         elif core.durability != DURABILITY_OS:
             _note_durable(core)
         _show(core)
-    core.roll_errno = -status if is_no_space(status) else 0
+    core.roll_errno = -status
     core.roll_sequence = 0
     _announce(core)
 
@@ -393,10 +502,10 @@ cdef int core_roll(LogCore* core, int64_t sequence, int64_t slice_us) noexcept n
     cdef timespec until = timespec_of(monotonic_us() + slice_us)
     cdef int status = 0
     cdef bint asked = False
-    pthread_mutex_lock(&core.mutex)
+    core_lock(core)
     while status == 0 and core.seen_since_us and core.seen_sequence == sequence and core.poison_errno == 0:
         if asked and core.roll_sequence == 0 and core.roll_errno:
-            status = -core.roll_errno
+            status = 1 if core.roll_errno == EAGAIN else -core.roll_errno
         elif core.pumping or core.closing:
             # A busy log may never be without a leader, so the leader does it between two groups.
             core.roll_sequence, asked = sequence, True
@@ -420,7 +529,7 @@ cdef void _work(Job* job) noexcept nogil:
     """Has a reference to the log."""
     cdef LogCore* core = <LogCore*> job.owner
     if job == &core.queue_job:
-        _serve(core)
+        _serve(core, INT64_MAX)
     elif job == &core.sync_job:
         _sync_late(core)
     elif job == &core.idle_job:
@@ -434,6 +543,9 @@ cdef void core_schedule(LogCore* core) noexcept nogil:
     if core.scheduled:
         return
     core.scheduled = True
+    if _is_shared(core):
+        _wake_keeper(core)
+        return
     core_retain(core)
     if not pool_run(&core.queue_job):
         # The caller that waits writes; the next append tries again.
@@ -456,7 +568,7 @@ cdef void _serve_ahead(LogCore* core) noexcept nogil:
     pthread_mutex_unlock(&core.mutex)
 
 
-cdef void _serve(LogCore* core) noexcept nogil:
+cdef void _serve(LogCore* core, int64_t until_us) noexcept nogil:
     """Write what the log has queued, a moment later, for there may be more by then; stay until nothing comes any more.
 
     A caller that waits for each of its batches writes it by itself. To come back for each would cost more than writing it.
@@ -465,7 +577,7 @@ cdef void _serve(LogCore* core) noexcept nogil:
     cdef int64_t mark
     cdef bint wanted
     pthread_mutex_lock(&core.mutex)
-    while core.poison_errno == 0:
+    while core.poison_errno == 0 and not core.sharing.needs_keeper and (until_us == INT64_MAX or monotonic_us() < until_us):
         wanted = core.urgent or core.closing or _is_much(core)
         if core.pumping or not wanted:
             mark = core.next_serial
@@ -476,7 +588,7 @@ cdef void _serve(LogCore* core) noexcept nogil:
             wanted = core.urgent or core.closing or _is_much(core) or pool_is_wanted()
             if not wanted and (core.pumping or core.queue_first == NULL or core.queue_first.serial >= mark):
                 continue            # what was queued then is written, or another thread writes it
-        if core.pumping or core.queue_first == NULL or not (core.closing or _is_wanted(core)):
+        if not _can_pump(core) or not (core.closing or _is_wanted(core)):
             # If another thread is writing, it reschedules the log itself when something is left.
             break
         core.urgent = False
@@ -499,7 +611,7 @@ cdef void _sync_late(LogCore* core) noexcept nogil:
     if not core.pumping and core.unsynced_since_us and core.poison_errno == 0:
         core.pumping = True
         pthread_mutex_unlock(&core.mutex)
-        status = sync_segment(core)
+        status = sync_shared(core) if _is_shared(core) else sync_segment(core)
         pthread_mutex_lock(&core.mutex)
         core.pumping = False
         if status < 0:
@@ -526,10 +638,19 @@ cdef void _rest(LogCore* core) noexcept nogil:
     cdef int64_t keep
     pthread_mutex_lock(&core.mutex)
     core.idle_job.listed = False
+    if _is_shared(core) and not core.closing:       # The page goes with the writer.
+        follow_page(core)
     if core.closing or core.poison_errno:
         pass
     elif core.pumping or core.queue_first != NULL or core.groups != core.idle_groups:
         watch_idle(core)
+    elif _is_shared(core):
+        core.pumping, keep = True, core.groups
+        pthread_mutex_unlock(&core.mutex)
+        trim_shared_segment(core, keep)
+        pthread_mutex_lock(&core.mutex)
+        core.pumping = False
+        _let_others_pump(core)
     else:
         core.ahead.tried_sequence = 0
         ahead_drop(core)
@@ -549,6 +670,86 @@ cdef void _rest(LogCore* core) noexcept nogil:
     pthread_mutex_unlock(&core.mutex)
 
 
+# -- the keeper of a shared log ----------------------------------------------------------------------------------------
+cdef void _wake_keeper(LogCore* core) noexcept nogil:
+    if _is_shared(core):
+        interrupt_event(&core.sharing.page.acknowledged, core.sharing.wake_bit)
+
+
+cdef void _wait_for_page(LogCore* core, uint32_t seen, bint is_reading, int64_t until_us) noexcept nogil:
+    """Wait for _wake_keeper(), and if `is_reading` for any process's entries. Call with the mutex held."""
+    pthread_mutex_unlock(&core.mutex)
+    wait_for_event(&core.sharing.page.acknowledged, seen, core.sharing.wake_bit | (EVERY_WAITER if is_reading else 0), until_us)
+    pthread_mutex_lock(&core.mutex)
+
+
+cdef bint core_keep(LogCore* core, int64_t until_us) noexcept nogil:
+    cdef uint32_t seen
+    cdef bint is_needed
+    pthread_mutex_lock(&core.mutex)
+    while not core.closed and not core.sharing.needs_keeper and monotonic_us() < until_us:
+        seen = load_acquire(&core.sharing.page.acknowledged)
+        if core.listeners != NULL:
+            follow_page(core)
+            _drop_listeners(core, True, -1)
+        if core.scheduled:
+            pthread_mutex_unlock(&core.mutex)
+            _serve(core, until_us)
+            pthread_mutex_lock(&core.mutex)
+        else:
+            _wait_for_page(core, seen, core.listeners != NULL, until_us)
+    is_needed = core.sharing.needs_keeper
+    pthread_mutex_unlock(&core.mutex)
+    return is_needed
+
+
+cdef void _wait_for_leader(LogCore* core) noexcept nogil:
+    while core.pumping and not core.closed:
+        core.sync_waiters += 1
+        pthread_cond_wait(&core.progress, &core.mutex)
+        core.sync_waiters -= 1
+
+
+cdef uint8_t* core_adopt(LogCore* core, int64_t generation, uint8_t* header_after, size_t header_after_bytes, int codec,
+                         int64_t segment_bytes) noexcept nogil:
+    pthread_mutex_lock(&core.mutex)
+    core.sharing.needs_keeper = True        # No new leader begins, so the wait ends.
+    _wait_for_leader(core)
+    if not core.closed:
+        core.header_after, header_after = header_after, core.header_after
+        core.header_after_bytes, core.codec, core.segment_bytes = header_after_bytes, codec, segment_bytes
+        core.sharing.generation, core.sharing.needs_keeper = generation, False
+        core.index_count = 0
+        index_drop(core)                    # A truncation may have removed its chunk.
+        follow_page(core)
+        core.urgent = core.queue_first != NULL
+        _let_others_pump(core)
+    pthread_mutex_unlock(&core.mutex)
+    return header_after
+
+
+cdef void core_fail_queue(LogCore* core, int error, const char* what) noexcept nogil:
+    pthread_mutex_lock(&core.mutex)
+    _wait_for_leader(core)
+    if not core.closed:
+        follow_page(core)
+        _poison(core, error, what)
+    core.sharing.needs_keeper = False
+    _announce(core)
+    pthread_mutex_unlock(&core.mutex)
+
+
+cdef void _close_shared(LogCore* core, bint seal) noexcept nogil:
+    """Sync what this process wrote, and with `seal` close the segment. The page tells of a failure."""
+    cdef int64_t until_us = monotonic_us() + SEAL_PATIENCE_US
+    if core.poison_errno == 0:
+        if core.unsynced_since_us:
+            sync_shared(core)
+        while seal and close_shared_segment(core, 0) == LOCK_IS_BUSY and monotonic_us() < until_us:
+            pass
+    forget_segment(core)
+
+
 # -- waiting -----------------------------------------------------------------------------------------------------------
 cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int64_t index, int64_t deadline_us,
                           int64_t slice_us) noexcept nogil:
@@ -556,13 +757,17 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
     cdef int64_t now_us, slice_end_us = 0
     cdef TokenState state
     cdef timespec until
-    cdef bint wrote = False
+    cdef bint wrote = False, is_following = epoch == NULL and _is_shared(core)
+    cdef uint32_t seen = 0
     pthread_mutex_lock(&core.mutex)
     while True:
+        if is_following and not core.closed:
+            seen = load_acquire(&core.sharing.page.acknowledged)
+            follow_page(core)
         state = core_token_state(core, epoch, serial, index)
         if state != TOKEN_PENDING:
             break
-        if not wrote and not core.pumping and core.queue_first != NULL:
+        if not wrote and _can_pump(core):
             _pump(core, core.next_serial - 1 if epoch == NULL else serial)
             wrote = True
             continue
@@ -572,7 +777,10 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
             slice_end_us = min(deadline_us, now_us + slice_us)
         if now_us >= slice_end_us:
             break
-        if not core.pumping and core.queue_first != NULL:
+        if _can_pump(core):
+            continue
+        if is_following:
+            _wait_for_page(core, seen, True, slice_end_us)
             continue
         until = timespec_of(slice_end_us)
         core.sync_waiters += 1
@@ -592,7 +800,10 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
     # Not every group-commit leader empties the queue: one may only owe a sync.
     while core.pumping or (core.queue_first != NULL and core.poison_errno == 0):
         if not core.pumping:
-            _pump(core, INT64_MAX)
+            if _is_shared(core):        # Its caller has waited for the queue, which another process can hold up for ever.
+                _poison(core, EAGAIN, b"the log was closed")
+            else:
+                _pump(core, INT64_MAX)
             continue
         core.sync_waiters += 1
         pthread_cond_wait(&core.progress, &core.mutex)
@@ -604,7 +815,9 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
         pthread_cond_wait(&core.progress, &core.mutex)
         core.sync_waiters -= 1
     pthread_mutex_unlock(&core.mutex)
-    if core.fd >= 0 and core.poison_errno == 0:
+    if _is_shared(core):
+        _close_shared(core, seal)
+    elif core.fd >= 0 and core.poison_errno == 0:
         if core.segment_entries == 0:
             drop_segment(core)
         elif seal:
@@ -633,6 +846,7 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
     cache_clear(&core.cache)
     _show(core)
     _announce(core)
+    _wake_keeper(core)
     pthread_cond_broadcast(&core.progress)
     pthread_mutex_unlock(&core.mutex)
     return status
@@ -640,7 +854,11 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
 
 cdef void core_poison(LogCore* core, int error, const char* what) noexcept nogil:
     pthread_mutex_lock(&core.mutex)
-    _poison(core, error, what)
+    if _is_shared(core) and error != ESTALE:
+        core.poison_what = what
+        note_failure(core.sharing.page, kudu_load(&core.sharing.page.failure_count), error)
+    else:
+        _poison(core, error, what)
     _announce(core)
     ahead_drop(core)
     pthread_mutex_unlock(&core.mutex)

@@ -307,7 +307,7 @@ cdef class EntryIterator:
         raise StopIteration
 
     cdef inline bint is_outdated(self) noexcept:
-        return self.truncations is not None and self.truncation_count != kudu_load(&self.truncations.list.count)
+        return self.truncations is not None and self.truncation_count != kudu_load(self.truncations.counted)
 
     cdef inline object give(self, const Found* found):
         """As zip() does with its tuple, this fills an entry again to which nothing else refers any more."""

@@ -19,6 +19,7 @@ from kudu_storage._native.wal.ahead cimport ahead_take
 from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.index_writer cimport index_batch, index_flush
+from kudu_storage._native.wal.page cimport note_failure
 from kudu_storage._native.wal.segment_files cimport (
     FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, header_bytes, is_no_space, is_own_directory, is_unlinked,
     make_segment, of_sync, segment_name, write_segment, zero_ahead,
@@ -52,6 +53,10 @@ cdef int sync_segment(LogCore* core) noexcept nogil:
     cdef int status = of_sync(core.ops.sync(core.disk, core.fd))
     _note_duration(&core.sync_durations, began_us)
     kudu_add(&core.syncs, 1)
+    if core.sharing.page != NULL:
+        kudu_add(&core.sharing.page.sync_count, 1)
+        if status < 0:
+            note_failure(core.sharing.page, core.sharing.tail.failure_count, -status)
     if status == 0 and core.lock_inode and is_unlinked(core):
         status = -ESTALE            # wal/core.K8
     if status == 0:

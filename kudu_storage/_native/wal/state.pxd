@@ -8,7 +8,7 @@ Python object by a moment. Its fields are guarded as follows:
 What readers see of the segment being written is a copy under the mutex (`seen_*`), taken when a group ends.
 """
 from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from kudu_storage._native.base.atomics cimport kudu_add
 from kudu_storage._native.base.cipher cimport AesKey
@@ -17,6 +17,7 @@ from kudu_storage._native.base.posix cimport pthread_cond_t, pthread_mutex_t
 from kudu_storage._native.base.thread_pool cimport Job
 from kudu_storage._native.wal.batch cimport Batch, Epoch
 from kudu_storage._native.wal.cache cimport BatchCache
+from kudu_storage._native.wal.page cimport Page, Tail
 from kudu_storage._native.wal.truncations cimport TruncationList
 
 cdef enum Durability:
@@ -46,6 +47,8 @@ cdef struct Ahead:
 # An eventfd that is signalled once, when the operation is acknowledged, or never will be by this core.
 cdef struct Listener:
     Listener* next
+    const Epoch* epoch          # these three are as for core_token_state()
+    int64_t serial
     int64_t index
     int fd
 
@@ -60,6 +63,27 @@ cdef enum:
 cdef struct Durations:
     int64_t counts[BOUND_COUNT + 1]
     int64_t total_us
+
+# This process's part in a shared log (sharing.pyx).
+cdef struct Sharing:
+    # fixed before the first append
+    Page* page                      # NULL: the log is not shared
+    const int64_t* participant_count     # in the page: the most processes that have had the log open at once
+    int lock_fd
+    int64_t pid
+    uint32_t wake_bit               # with which its keeper waits for the event `acknowledged`
+    # the group-commit leader's
+    int64_t generation              # whose settings the core has
+    Tail tail                       # as of the last time that it held the lock
+    int64_t history                 # of the page at that time
+    int64_t position                # up to which the last group needs a sync
+    int64_t file_id                 # of the core's open segment
+    int64_t opened_position         # the tail's when that was opened
+    int64_t blocked_since_us        # since when another process has the lock, or 0; kudu_store, kudu_load
+    # under the mutex
+    bint needs_keeper
+    int64_t queued_count            # of entries that will get the next indexes
+    int64_t cached_history          # of the batches in the cache
 
 cdef struct LogCore:
     int64_t references
@@ -170,6 +194,7 @@ cdef struct LogCore:
     int event_fd                    # signalled once a group while async_waiters > 0; -1: none
     Durations append_durations      # of compressing and writing a group
     Durations sync_durations
+    Sharing sharing
 
 
 cdef inline void core_retain(LogCore* core) noexcept nogil:

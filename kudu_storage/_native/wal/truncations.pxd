@@ -3,10 +3,13 @@
 Each cut or replacement has a number, 1, 2, ..., and the index up to which operations stayed. A truncation adds one, and so does
 the log's group-commit leader in the moment in which a group that replaces is written (core.pyx, with the log's mutex held). Readers
 remember how many there were when they began. The mutex is the last one taken, for some instructions only.
+
+The list of a shared log follows the cuts in its page, and has the same numbers.
 """
 from libc.stdint cimport int64_t
 
 from kudu_storage._native.base.posix cimport pthread_mutex_t
+from kudu_storage._native.wal.page cimport SharedPage
 
 cdef enum:
     TRUNCATIONS_HELD = 64
@@ -28,3 +31,6 @@ cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint repl
 cdef class Truncations:
     """Python's handle on a TruncationList. Any thread."""
     cdef TruncationList* list
+    cdef SharedPage page            # None unless the log is shared
+    cdef const int64_t* counted     # the current number of cuts, for kudu_load
+    cdef void _follow(self) noexcept

@@ -1,6 +1,10 @@
+from kudu_storage._native.wal.page import SharedPage
+
 class Truncations:
     """The truncations and replacements of a log since it was opened. Thread-safe."""
 
+    def __init__(self, page: SharedPage | None = None) -> None:
+        """With the page of a shared log, it has those of all processes."""
     @property
     def count(self) -> int:
         """How many cuts and replacements there were."""

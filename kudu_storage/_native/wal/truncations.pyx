@@ -11,6 +11,7 @@ from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store
 from kudu_storage._native.base.posix cimport (
     pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
 )
+from kudu_storage._native.wal.page cimport CUTS_HELD
 
 
 cdef void truncations_retain(TruncationList* truncations) noexcept nogil:
@@ -45,19 +46,34 @@ cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint repl
 
 
 cdef class Truncations:
-    def __cinit__(self):
+    def __cinit__(self, SharedPage page=None):
         self.list = <TruncationList*> calloc(1, sizeof(TruncationList))
         if self.list == NULL:
             raise MemoryError()
         self.list.references = 1
         self.list.replaced_from = INT64_MAX
         pthread_mutex_init(&self.list.mutex, NULL)
+        self.page, self.counted = page, &self.list.count
+        if page is not None:
+            self.counted = &page.page.cuts.count
+            self.list.count = kudu_load(self.counted)
 
     def __dealloc__(self):
         truncations_release(self.list)
 
+    cdef void _follow(self) noexcept:
+        """Add the cuts of a shared log's page. The GIL makes the callers take turns."""
+        cdef int64_t stayed, count
+        while self.page is not None and kudu_load(self.counted) != self.list.count:
+            stayed = kudu_load(&self.page.page.cuts.stayed[self.list.count % CUTS_HELD])
+            count = kudu_load(self.counted)
+            if not 0 < count - self.list.count < CUTS_HELD:     # The page has forgotten some (V2).
+                stayed, self.list.count = 0, count - 1
+            truncations_add(self.list, stayed, False)
+
     @property
     def count(self):
+        self._follow()
         return kudu_load(&self.list.count)
 
     @property
@@ -70,6 +86,7 @@ cdef class Truncations:
     def since(self, int64_t count):
         cdef int64_t now, stayed = INT64_MAX
         cdef int i
+        self._follow()
         pthread_mutex_lock(&self.list.mutex)
         now = self.list.count
         for i in range(self.list.held):

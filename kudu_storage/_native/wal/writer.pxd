@@ -4,7 +4,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from kudu_storage._native.base.disk cimport Disk
-from kudu_storage._native.wal.batch cimport Batch, Epoch
+from kudu_storage._native.wal.batch cimport Batch, Epoch, Ids
 from kudu_storage._native.wal.truncations cimport Truncations
 from kudu_storage._native.wal.state cimport LogCore
 
@@ -12,10 +12,14 @@ cdef class Append:
     cdef LogWriter writer
     cdef Epoch* epoch
     cdef int64_t serial
-    cdef int64_t first_term
-    cdef readonly int64_t first_index
-    cdef readonly int64_t last_index
-    cdef readonly int64_t term
+    cdef Ids* ids               # of a shared log, until they are known; the next four are a guess until then
+    cdef int64_t _first_term
+    cdef int64_t _first_index
+    cdef int64_t _last_index
+    cdef int64_t _term
+    cdef Append _numbered(self)
+    cdef int _take_ids(self) except -1
+    cdef str _name(self)
     cdef int _state(self) except -1
     cdef bint _outcome(self, int state) except -1
     cdef bint _settle(self, int state) except -1
@@ -49,17 +53,20 @@ cdef class LogWriter:
     cdef Batch* reserve(self, int64_t term, int64_t index, uint64_t timestamp, size_t message_bytes,
                         uint8_t** message) except? NULL
     cdef Append queue_reserved(self, Batch* batch, Append after)
-    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp, announce)
+    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp)
     cdef Append _append_body(self, bytes body, bint replace, bint lazy)
     cdef Append _queue(self, Batch* batch, int64_t next_index, int64_t first_term, bint lazy=*, Append after=*,
                        bint replace=*)
+    cdef Append _queue_shared(self, Batch* batch, int64_t first_term, uint64_t timestamp, bint is_given, bint replace)
+    cdef Append _token_of_queue(self)
     cdef object _full(self, size_t queued)
     cdef int _compress(self, Batch* batch) except -1
     cdef int _check_size(self, size_t body) except -1
     cdef uint64_t _next_timestamp(self) noexcept
-    cdef tuple _shortage(self)
+    cdef object _loss(self, int error, str what, str intact, str advice)
     cdef int _check_usable(self) except -1
     cdef bint is_foreign(self) noexcept
     cdef object _foreign(self)
     cdef int raise_for(self, int state) except -1
+    cdef bint _listen(self, int event_fd, const Epoch* epoch, int64_t serial, int64_t index) except -1
     cdef int _wait(self, const Epoch* epoch, int64_t serial, int64_t index, timeout) except -1

@@ -5,10 +5,10 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_CheckExact, PyBytes_FromSt
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from cpython.ref cimport PyObject
-from libc.errno cimport ENOMEM
+from libc.errno cimport EDQUOT, ENOMEM, ENOSPC
 from libc.stddef cimport size_t
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint64_t
-from libc.stdlib cimport free, malloc
+from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcpy, strerror
 
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
@@ -18,7 +18,7 @@ from kudu_storage._native.base.disk cimport Disk
 from kudu_storage._native.base.thread_pool cimport fork_generation
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, LogEntry, next_entry
 from kudu_storage._native.wal.batch cimport (
-    BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, batch_new, batch_release, epoch_release,
+    BATCH_SLACK_BYTES, ENTRY_HEADER_BYTES, Batch, Epoch, Ids, batch_new, batch_release, epoch_release, ids_release,
 )
 from kudu_storage._native.wal.cache cimport cache_evict_to, cache_find, cache_init
 from kudu_storage._native.wal.entries cimport CachedBatch
@@ -26,8 +26,8 @@ from kudu_storage._native.wal.envelope cimport ENVELOPE_BYTES_MAX, Envelope, mak
 from kudu_storage._native.wal.ahead cimport ahead_prepare
 from kudu_storage._native.wal.core cimport (
     APPEND_FULL, APPEND_MUCH, APPEND_OK, APPEND_POISONED, TOKEN_CLOSED, TOKEN_DONE, TOKEN_NO_SPACE, TOKEN_PENDING,
-    TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_new,
-    core_note_reported, core_poison, core_pump, core_release, core_roll, core_schedule, core_take_unreported,
+    TOKEN_POISONED, AppendStatus, TokenState, core_append, core_close, core_forget, core_listen, core_lock,
+    core_new, core_note_reported, core_poison, core_pump, core_release, core_roll, core_schedule, core_take_unreported,
     core_token_state, core_wait,
 )
 from kudu_storage._native.wal.state cimport (
@@ -57,6 +57,7 @@ cdef extern from "Python.h":
 cdef enum:
     WAIT_SLICE_US = 100000          # how long a wait may hold up Ctrl-C
     FOREVER_S = 1000000000          # timeouts above it are none
+    IDS_BYTES_MAX = 20              # by which an entry of a shared log can grow when it gets its ids
     SHORT_BYTES_MAX = 16 << 10      # is copied to the kernel before another thread would be awake
 
 cdef size_t BATCH_BYTES_MAX = ENTRY_BATCH_BYTES_MAX
@@ -73,16 +74,29 @@ cdef class Append:
 
     def __dealloc__(self):
         epoch_release(self.epoch)
+        ids_release(self.ids)
 
     @property
     def first(self):
         """OpId of the first entry."""
-        return OpId(self.first_term, self.first_index)
+        return OpId(self._numbered()._first_term, self._first_index)
 
     @property
     def last(self):
         """OpId of the last entry."""
-        return OpId(self.term, self.last_index)
+        return OpId(self._numbered()._term, self._last_index)
+
+    @property
+    def first_index(self):
+        return self._numbered()._first_index
+
+    @property
+    def last_index(self):
+        return self._numbered()._last_index
+
+    @property
+    def term(self):
+        return self._numbered()._term
 
     @property
     def done(self):
@@ -104,7 +118,7 @@ cdef class Append:
         if self._outcome(self._state()):
             return self
         if not self._outcome(self.writer._wait(self.epoch, self.serial, 0, timeout)):
-            raise WaitTimeout(f"operation {self.last} is not acknowledged after {timeout} s",
+            raise WaitTimeout(f"{self._name()} is not acknowledged after {timeout} s",
                               advice="wait again; the operation may still be acknowledged")
         return self
 
@@ -136,19 +150,36 @@ cdef class Append:
 
     cdef bint _settle(self, int state) except -1:
         if state == TOKEN_DONE:
+            if self.ids != NULL:
+                self._take_ids()
             return True
-        if state == TOKEN_NO_SPACE and self.epoch.error == ENOMEM:
-            raise OutOfMemory(f"not enough memory to write operation {self.last}", path=self.writer.path,
-                              intact=f"the log holds everything up to index {self.epoch.last_index}",
-                              advice="free memory and append again")
         if state == TOKEN_NO_SPACE:
-            raise NoSpace(f"no space for operation {self.last}: {_words(self.epoch.error)}", path=self.writer.path,
-                          intact=f"the log holds everything up to index {self.epoch.last_index}",
-                          advice="free space and append again")
+            raise self.writer._loss(self.epoch.error, self._name(),
+                                    f"the log holds everything up to index {self.epoch.last_index}", "append again")
         self.writer.raise_for(state)
         return False
 
+    cdef Append _numbered(self):
+        return self if self.ids == NULL else self.wait()
+
+    cdef int _take_ids(self) except -1:
+        cdef Ids* ids = self.ids
+        if ids.is_refused and ids.first_term < ids.least_term and ids.first_index == ids.next_index:
+            raise _older_term(ids.first_term, ids.least_term)
+        if ids.is_refused:
+            raise _other_index(ids.first_index, ids.next_index)
+        self._last_index += ids.first_index - self._first_index
+        self._first_index, self._first_term, self._term = ids.first_index, ids.first_term, ids.term
+        self.ids = NULL
+        ids_release(ids)
+        return 0
+
+    cdef str _name(self):
+        return f"operation {self.last}" if self.ids == NULL else "the batch"
+
     def __repr__(self):
+        if self.ids != NULL and (self._state() != TOKEN_DONE or self.ids.is_refused):
+            return "<Append, not acknowledged>"
         return f"<Append {self.first}..{self.last}>"
 
 
@@ -162,6 +193,10 @@ cdef str _words(int error):
 
 cdef object _older_term(int64_t term, int64_t former):
     return BadFormat(f"an entry of term {term} comes after one of term {former}")
+
+
+cdef object _other_index(int64_t index, int64_t next_index):
+    return BadFormat(f"an entry has index {index}, but the log's next index is {next_index}")
 
 
 cdef object _too_large(size_t size, size_t limit):
@@ -302,27 +337,8 @@ cdef class LogWriter:
             held = list(held)       # other threads may run meanwhile
         cdef Payloads batch = _listed(held)
         while token is None:
-            token = self._append_payloads(&batch, timestamp, None)
+            token = self._append_payloads(&batch, timestamp)
         return token
-
-    def append_announced(self, list payloads not None, announce):
-        """Like append_many(), but first call `announce(term, index, timestamp)` with the first entry's id and time.
-
-        It is called again if another thread appends in between, which it prevents by keeping the GIL. If it raises,
-        nothing is appended.
-        """
-        cdef list held = [payload_bytes(payload) for payload in payloads]
-        cdef Append token = None
-        if not held:
-            raise InvalidArgument("a batch must have at least one entry")
-        cdef Payloads batch = _listed(held)
-        while token is None:
-            token = self._append_payloads(&batch, 0, announce)
-        return token
-
-    def skip_timestamps(self, uint64_t count):
-        """Leave out so many of the timestamps that the next entries would get."""
-        self.core.last_timestamp = self._next_timestamp() + count
 
     cdef Append append_one(self, payload):
         """append_many() of one."""
@@ -331,7 +347,7 @@ cdef class LogWriter:
         cdef Payloads batch = Payloads(1, &item, NULL, 0)
         cdef Append token = None
         while token is None:
-            token = self._append_payloads(&batch, 0, None)
+            token = self._append_payloads(&batch, 0)
         return token
 
     cdef Append append_rows(self, const Py_buffer* view):
@@ -339,10 +355,10 @@ cdef class LogWriter:
         cdef Payloads batch = Payloads(view.shape[0], NULL, <const uint8_t*> view.buf, <size_t> (view.len // view.shape[0]))
         cdef Append token = None
         while token is None:
-            token = self._append_payloads(&batch, 0, None)
+            token = self._append_payloads(&batch, 0)
         return token
 
-    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp, announce):
+    cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp):
         """Returns None if the next index has changed meanwhile."""
         cdef Py_ssize_t i, count = payloads.count
         cdef size_t body = 0, size
@@ -362,9 +378,7 @@ cdef class LogWriter:
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
                 make_envelope(&envelope, term, index + i, timestamp, size)
             body += envelope.bytes + size
-        self._check_size(body)
-        if announce is not None:
-            announce(term, index, timestamp)
+        self._check_size(body if self.core.sharing.page == NULL else body + IDS_BYTES_MAX * <size_t> count)
         batch = batch_new(body)
         if batch == NULL:
             raise MemoryError()
@@ -381,6 +395,8 @@ cdef class LogWriter:
         batch.term = term
         batch.count = <int32_t> count
         batch.kind = ENTRY_REPLICATE
+        if self.core.sharing.page != NULL:
+            return self._queue_shared(batch, term, timestamp, False, False)
         return self._queue(batch, index, term)
 
     def append_entries(self, bytes body not None, *, bint replace=False, bint lazy=False):
@@ -394,7 +410,7 @@ cdef class LogWriter:
         cdef Append token = None
         while token is None:
             token = self._append_body(body, replace, lazy)
-        return token
+        return token._numbered()        # The indexes of a shared log are checked only when it is written.
 
     cdef Append _append_body(self, bytes body, bint replace, bint lazy):
         """None: the next index is another by now."""
@@ -403,6 +419,8 @@ cdef class LogWriter:
         cdef LogEntry entry
         cdef int status, kind = 0, count = 0
         cdef int64_t first = 0, first_term = 0, term = 0, next_index
+        cdef uint64_t timestamp = 0
+        cdef bint is_shared = self.core.sharing.page != NULL
         self._check_usable()
         next_index = kudu_load(&self.core.next_index)
         self._check_size(<size_t> len(body))
@@ -418,15 +436,15 @@ cdef class LogWriter:
             if kind == ENTRY_REPLICATE:
                 if count == 0:
                     first, first_term = entry.index, entry.term
+                if count == 0 and not is_shared:
                     if not 0 < first <= next_index or (first < next_index and not replace):
-                        raise BadFormat(f"an entry has index {first}, but the log's next index is {next_index}")
+                        raise _other_index(first, next_index)
                     # What an operation replaces may be of a later term than itself. So may have been what a full disk
                     # took back, whose term new entries would get; a caller that replaces checks the terms itself.
                     term = 0 if first < next_index else self.core.last_term if replace else self.core.term
                 if entry.index != first + count:
-                    raise BadFormat(f"an entry has index {entry.index}, but the log's next index is {first + count}")
-                # Later entries of append_many() get higher timestamps.
-                self.core.last_timestamp = max(self.core.last_timestamp, entry.timestamp)
+                    raise _other_index(entry.index, first + count)
+                timestamp = max(timestamp, entry.timestamp)
                 if entry.term < term:
                     raise _older_term(entry.term, term)
             term = entry.term
@@ -441,8 +459,13 @@ cdef class LogWriter:
         batch.term = term if kind == ENTRY_REPLICATE else self.core.term
         batch.count = count
         batch.kind = kind
-        return self._queue(batch, next_index, first_term if kind == ENTRY_REPLICATE else batch.term, lazy,
-                           None, replace)
+        if kind != ENTRY_REPLICATE:
+            first_term = batch.term
+        if is_shared:
+            return self._queue_shared(batch, first_term, timestamp, True, replace)
+        # Later entries of append_many() get higher timestamps.
+        self.core.last_timestamp = max(self.core.last_timestamp, timestamp)
+        return self._queue(batch, next_index, first_term, lazy, None, replace)
 
     # -- operations encoded in place -------------------------------------------------------------------------------
     cdef Batch* reserve(self, int64_t term, int64_t index, uint64_t timestamp, size_t message_bytes,
@@ -500,14 +523,17 @@ cdef class LogWriter:
                 batch_release(batch)
                 raise
         token.writer = self
-        token.first_index = batch.first_index
-        token.last_index = batch.first_index + batch.count - 1 if batch.kind == ENTRY_REPLICATE else batch.first_index
-        token.term = batch.term
-        token.first_term = first_term
+        token._first_index = batch.first_index
+        token._last_index = batch.first_index + batch.count - 1 if batch.kind == ENTRY_REPLICATE else batch.first_index
+        token._term = batch.term
+        token._first_term = first_term
+        if batch.ids != NULL:
+            token.ids = batch.ids
+            kudu_add(&token.ids.references, 1)
         pthread_mutex_lock(&self.core.mutex)
         lost = after is not None and after.epoch != NULL and after.epoch.ended and after.serial > after.epoch.last_serial
-        if lost or self.core.next_index != next_index \
-                or (batch.kind == ENTRY_REPLICATE and batch.term < self.core.term and not replace):
+        if lost or batch.ids == NULL and (self.core.next_index != next_index or (
+                batch.kind == ENTRY_REPLICATE and batch.term < self.core.term and not replace)):
             moved = True
             status = APPEND_FULL
         else:
@@ -534,6 +560,31 @@ cdef class LogWriter:
             raise self.poisoned()
         raise LogClosed("the log is closed", path=self.path)
 
+    cdef Append _queue_shared(self, Batch* batch, int64_t first_term, uint64_t timestamp, bint is_given, bint replace):
+        """Like _queue(), for a batch whose ids are a guess, or are checked when it is written."""
+        cdef Ids* ids = <Ids*> calloc(1, sizeof(Ids))
+        if ids == NULL:
+            batch_release(batch)
+            raise MemoryError()
+        ids.references, ids.first_index, ids.first_term, ids.term = 1, batch.first_index, first_term, batch.term
+        ids.timestamp = ids.encoded_timestamp = timestamp
+        ids.is_given, ids.may_replace = is_given, replace
+        batch.ids = ids
+        return self._queue(batch, 0, first_term)
+
+    cdef Append _token_of_queue(self):
+        """Return a token that is settled with the last batch that is queued now."""
+        cdef Append token = Append.__new__(Append)
+        token.writer = self
+        pthread_mutex_lock(&self.core.mutex)
+        token._term = token._first_term = self.core.term
+        token._first_index = token._last_index = self.core.next_index - 1
+        token.serial = self.core.next_serial - 1
+        token.epoch = self.core.epoch
+        kudu_add(&token.epoch.references, 1)
+        pthread_mutex_unlock(&self.core.mutex)
+        return token
+
     cdef object _full(self, size_t queued):
         return LogBackpressure(f"the log's append queue is full: {queued} bytes are queued, and the limit is "
                                f"{self.core.queued_bytes_max}", path=self.path,
@@ -553,7 +604,8 @@ cdef class LogWriter:
 
     cdef int _check_size(self, size_t body) except -1:
         # What LZ4 cannot compress grows by a 255th; readers refuse what is stored above the limit.
-        cdef size_t limit = BATCH_BYTES_MAX - BATCH_BYTES_MAX // 128 if self.core.codec == 3 else BATCH_BYTES_MAX
+        cdef size_t limit = BATCH_BYTES_MAX - BATCH_BYTES_MAX // 128 if self.core.codec == 3 or self.core.sharing.page != NULL \
+            else BATCH_BYTES_MAX
         if body > limit:
             raise _too_large(body, limit)
         return 0
@@ -616,11 +668,14 @@ cdef class LogWriter:
     def poisoned(self):
         """The error that stands for a poisoned log."""
         what = (<bytes> self.core.poison_what).decode() if self.core.poison_what != NULL else "it was closed"
-        error = LogPoisoned(f"{what}: {_words(self.core.poison_errno)}", path=self.path,
-                            intact=f"everything up to index {self.core.durable_index} is in the log",
-                            advice="reopen the log to recover what is on disk")
-        if self.core.poison_errno:
-            error.__cause__ = OSError(self.core.poison_errno, _words(self.core.poison_errno))
+        cdef int number = self.core.poison_errno
+        advice = "reopen the log to recover what is on disk"
+        if self.core.sharing.page != NULL and number == 0:
+            number, advice = kudu_load(&self.core.sharing.page.failure_errno), "call it again; a shared log recovers by itself"
+        error = LogPoisoned(f"{what}: {_words(number)}", path=self.path,
+                            intact=f"everything up to index {self.core.durable_index} is in the log", advice=advice)
+        if number:
+            error.__cause__ = OSError(number, _words(number))
         return error
 
     def poison(self, int error):
@@ -727,6 +782,8 @@ cdef class LogWriter:
             status = core_roll(self.core, sequence, WAIT_SLICE_US)
         if self.core.poison_errno:
             raise self.poisoned()
+        if status < 0 and status != -ENOSPC and status != -EDQUOT:
+            raise self._loss(-status, f"the footer of segment {sequence}", None, None)
         if status < 0:
             raise NoSpace(f"no space to close segment {sequence}: {_words(-status)}", path=self.path, advice="free space")
         return status == 0
@@ -737,7 +794,7 @@ cdef class LogWriter:
         cdef int64_t closed, since_us
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         closed, since_us = self.core.seen_sequence - (1 if self.core.seen_open else 0), self.core.seen_since_us
         pthread_mutex_unlock(&self.core.mutex)
         return closed, (monotonic_us() - since_us) / 1e6 if since_us else None
@@ -781,29 +838,33 @@ cdef class LogWriter:
 
         Raises as Append.wait() does. Earlier failures are raised by raise_if_lost().
         """
-        cdef Append token = Append.__new__(Append)
         self._check_usable()
-        token.writer = self
-        token.term = token.first_term = self.core.term
-        pthread_mutex_lock(&self.core.mutex)
-        token.first_index = token.last_index = self.core.next_index - 1
-        token.serial = self.core.next_serial - 1
-        token.epoch = self.core.epoch
-        kudu_add(&token.epoch.references, 1)
-        pthread_mutex_unlock(&self.core.mutex)
-        token.wait(timeout)
+        self._token_of_queue().wait(timeout)
 
     def raise_if_lost(self):
-        """Raises NoSpace or OutOfMemory, once, if batches failed so and none of their tokens has raised it to a caller."""
+        """Raises NoSpace or OutOfMemory, once, if batches failed so and none of their tokens has raised it to a caller.
+
+        In a shared log, they can also have failed with LogPoisoned.
+        """
         cdef int64_t index = -1 if self.follows_tokens or self.is_foreign() else core_take_unreported(self.core)
         if index >= 0:
-            what, error = self._shortage()
-            raise error(f"no {what} for the entries that were appended after index {index}", path=self.path,
-                        intact=f"the log holds everything up to index {index}; later entries came after the lost ones",
-                        advice=f"free {what} and append them again")
+            raise self._loss(self.core.refusal_errno, f"the entries that were appended after index {index}",
+                             f"the log holds everything up to index {index}; later entries came after the lost ones",
+                             "append them again")
 
-    cdef tuple _shortage(self):
-        return ("memory", OutOfMemory) if self.core.refusal_errno == ENOMEM else ("space", NoSpace)
+    cdef object _loss(self, int error, str what, str intact, str advice):
+        """Return the error of batches that have failed with this errno. `advice` applies after a shortage."""
+        if error == ENOMEM:
+            return OutOfMemory(f"not enough memory to write {what}", path=self.path, intact=intact,
+                               advice=f"free memory and {advice}")
+        if error == ENOSPC or error == EDQUOT:
+            return NoSpace(f"no space for {what}: {_words(error)}", path=self.path, intact=intact,
+                           advice=f"free space and {advice}")
+        failure = LogPoisoned(f"{what} may or may not be in the log: {(<bytes> self.core.poison_what).decode()}: "
+                              f"{_words(error)}", path=self.path, intact=intact,
+                              advice="check what the log has; a shared log recovers by itself")
+        failure.__cause__ = OSError(error, _words(error))
+        return failure
 
     def wait_written(self, int64_t index, timeout=None):
         """Until the operation `index` is acknowledged, by any appender.
@@ -821,6 +882,9 @@ cdef class LogWriter:
 
         Returns True, and signals nothing, if that is so already.
         """
+        return self._listen(event_fd, NULL, 0, index)
+
+    cdef bint _listen(self, int event_fd, const Epoch* epoch, int64_t serial, int64_t index) except -1:
         cdef Listener* listener
         cdef bint settled
         if self.is_foreign():
@@ -828,8 +892,8 @@ cdef class LogWriter:
         listener = <Listener*> malloc(sizeof(Listener))
         if listener == NULL:
             raise MemoryError()
-        listener.fd, listener.index = event_fd, index
-        pthread_mutex_lock(&self.core.mutex)
+        listener.fd, listener.epoch, listener.serial, listener.index = event_fd, epoch, serial, index
+        core_lock(self.core)
         settled = core_listen(self.core, listener)
         pthread_mutex_unlock(&self.core.mutex)
         if settled:
@@ -860,10 +924,9 @@ cdef class LogWriter:
         if self.core.poison_errno:
             raise self.poisoned()
         if self.core.refusals != refusals:
-            what, error = self._shortage()
-            raise error(f"no {what} for the queued entries", path=self.path,
-                        intact=f"the log holds everything up to index {self.core.written_index}",
-                        advice=f"free {what}, open the log and append the rest again")
+            raise self._loss(self.core.refusal_errno, "the queued entries",
+                             f"the log holds everything up to index {self.core.written_index}",
+                             "append the rest again after opening the log")
 
     # -- reading ---------------------------------------------------------------------------------------------------
     def cached(self, int64_t index, *, bint unwritten=False):
@@ -875,7 +938,7 @@ cdef class LogWriter:
         cdef CachedBatch found
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         batch = cache_find(&self.core.cache, index)
         if batch != NULL and not unwritten and batch.serial > self.core.written_serial:
             batch_release(batch)
@@ -909,7 +972,7 @@ cdef class LogWriter:
         cdef bint is_open, poisoned, is_ahead
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         next_index, written_index, durable_index = self.core.next_index, self.core.written_index, self.core.durable_index
         term, sequence, is_open = self.core.term, self.core.seen_sequence, self.core.seen_open
         offset, first_index = self.core.seen_offset, self.core.seen_min_index
@@ -925,7 +988,8 @@ cdef class LogWriter:
             # Of the segment being written, as far as it is acknowledged; of none when there is none.
             "sequence": sequence, "open": is_open, "offset": offset if is_open else 0,
             "segment_first_index": first_index if is_open else 0, "segment_replacements": replacements if is_open else 0,
-            "queued_bytes": queued, "bytes_written": bytes_written, "groups": groups, "syncs": kudu_load(&self.core.syncs),
+            "queued_bytes": queued, "bytes_written": bytes_written, "groups": groups,
+            "syncs": kudu_load(&self.core.syncs if self.core.sharing.page == NULL else &self.core.sharing.page.sync_count),
             "batches_written": batches, "no_space_count": no_space, "cache_bytes": cache_bytes,
             "cache_bytes_max": cache_bytes_max, "kept_bytes": kept_bytes(), "cache_hits": hits, "cache_misses": misses,
             "poisoned": poisoned,
@@ -949,7 +1013,7 @@ cdef class LogWriter:
         cdef int64_t term, index
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         term, index = self.core.last_term, self.core.next_index - 1
         pthread_mutex_unlock(&self.core.mutex)
         return OpId(term, index)
@@ -960,7 +1024,7 @@ cdef class LogWriter:
         cdef int64_t term, index
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         term, index = self.core.durable_term, self.core.durable_index
         pthread_mutex_unlock(&self.core.mutex)
         return OpId(term, index)
@@ -974,7 +1038,7 @@ cdef class LogWriter:
         cdef int64_t index
         if self.is_foreign():
             raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
+        core_lock(self.core)
         index = self.core.written_index
         pthread_mutex_unlock(&self.core.mutex)
         return index
@@ -1000,7 +1064,7 @@ cdef class LogAppender:
     """The native base class of Log, which appends a batch without a Python frame."""
     cdef public LogWriter _writer
     cdef public bint _waits_for_room        # if the queue is full; the subclass has _append_many_with_room()
-    cdef public LogAppender _owned          # of a shared log, which has no writer: the log that this process owned last
+    cdef public LogAppender _joined          # of a shared log, which has no writer: the log that this process has joined
 
     def append(self, payload):
         """Queue one opaque entry. Returns at once a token: `.wait(timeout=)`, or await it.
@@ -1050,7 +1114,7 @@ cdef class LogAppender:
 cdef inline LogWriter _writer_of(LogAppender log):
     """Return the writer that a log appends to in this process, or None."""
     cdef LogWriter writer
-    if log._owned is None:
+    if log._joined is None:
         return log._writer
-    writer = log._owned._writer
+    writer = log._joined._writer
     return None if writer.closed or writer.core.poison_errno or writer.is_foreign() else writer

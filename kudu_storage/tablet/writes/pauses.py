@@ -4,14 +4,11 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import dataclass
-from typing import Final
 
 from kudu_storage._native.base.step_lock import StepEvent
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.time_limits import LONG_WAIT_S
 from kudu_storage.errors import WaitTimeout
-
-LONG_WAIT_S: Final = 5.0
-"""After this time, a wait without a timeout logs what it waits for."""
 
 _log = get_logger(__name__)
 

@@ -220,7 +220,7 @@ class LogArchive(Archive):
                 with self._lock:
                     if self._generation == generation and self.archived >= wanted:
                         return True
-                    if self._writer is not writer:
+                    if self._generation > generation and self._is_active:
                         return False
                 if self._generation < 0:
                     raise LogClosed("the log is closed", path=self._directory.path)
@@ -358,8 +358,7 @@ class LogArchive(Archive):
     @contextlib.contextmanager
     def _local_segment(self, generation: int, sequence: int) -> Iterator[Segment]:
         with open_segment(os.path.join(self._directory.path, segment_name(sequence))) as segment:
-            if generation != self._generation:
-                raise _Outdated
+            self._require_generation(generation)
             if not self._directory.is_own:
                 raise DiskError("the log's directory was deleted or replaced", path=self._directory.path)
             yield segment
@@ -382,10 +381,13 @@ class LogArchive(Archive):
         while sequence + 1 in self._shared:
             sequence += 1
         with self._lock:
-            if generation != self._generation:
-                raise _Outdated
+            self._require_generation(generation)
             self.archived = sequence
         self._note_progress()
+
+    def _require_generation(self, generation: int) -> None:
+        if generation != self._generation:
+            raise _Outdated
 
     def _note_progress(self, *, of_store: bool = True) -> None:
         self._progress_at = time.monotonic()

@@ -12,7 +12,6 @@ from kudu_storage import Log, Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.embedded_tablet import overdue
 from kudu_storage.fs.blocks import container_loader
-from kudu_storage.fs.files.layout import OWNER_LOCK_NAME
 from kudu_storage.wal import log as log_module
 
 KEY = b"k" * 32
@@ -53,9 +52,8 @@ def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key):
 
 
 @pytest.mark.real_time
-def test_a_shared_log_is_collected_although_each_owner_awaits_guests(tmp_path):
+def test_a_shared_log_is_collected_too(tmp_path):
     for _ in range(2 * OPENINGS_MAX):
-        (tmp_path / OWNER_LOCK_NAME).touch()
         run_log(tmp_path, 1, auto_gc=True, shared=True, durability="os")
     assert len(list(tmp_path.glob("wal-*"))) <= OPENINGS_MAX
 

@@ -21,28 +21,14 @@ def run(program, path):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_new_owner_finishes_the_appends_that_it_sent_as_a_guest(tmp_path):
+def test_the_appends_of_a_program_are_written_at_its_exit_even_after_a_recovery(tmp_path):
     run("""
-        import threading
+        import errno
         from kudu_storage import Log
-        from kudu_storage.shared.call import Call
-        from kudu_storage.shared.log_service import LogService
 
         first, second = (Log.open(path, create=True, shared=True) for _ in range(2))
-        former, serve, wait = first._membership.local, LogService.serve_append, Call.wait
-        has_taken_over, is_exiting = threading.Event(), threading.Event()
-
-        def serve_at_exit(service, *arguments):
-            if service is not former:
-                has_taken_over.set()
-            is_exiting.wait()
-            return serve(service, *arguments)
-
-        LogService.serve_append = serve_at_exit
+        first._log._writer.poison(errno.EIO)
         second.append(b"entry")
-        first.close()
-        has_taken_over.wait()
-        Call.wait = lambda call: (is_exiting.set(), wait(call))
         """, tmp_path)
     with Log.open(tmp_path) as log:
         assert list(log.payloads()) == [b"entry"]
@@ -61,7 +47,7 @@ def test_a_new_owner_closes_its_tablet(tmp_path):
     assert last.footer and last.commits == last.replicates > 0
 
 
-def test_a_guest_exits_although_a_daemon_thread_keeps_appending(tmp_path):
+def test_a_program_exits_although_a_daemon_thread_keeps_appending(tmp_path):
     with Log.open(tmp_path, create=True, shared=True) as log:
         run("""
             import contextlib, threading

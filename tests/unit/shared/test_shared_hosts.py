@@ -33,12 +33,12 @@ def run(program, *arguments):
 @pytest.mark.simulated
 @pytest.mark.parametrize("names", [[OWNER_SOCKET_NAME], [OWNER_SOCKET_NAME, OWNER_LOCK_NAME]])
 def test_an_owner_restores_the_files_that_a_cleaner_has_removed(tmp_path, names):
-    with Log.open(tmp_path, create=True, shared=True) as owner:
+    with Tablet.create(tmp_path, people_schema(), shared=True) as owner:
         for name in names:
             (tmp_path / name).unlink()
         wait_until(lambda: all((tmp_path / name).exists() for name in names))
-        with Log.open(tmp_path, shared=True, timeout=WAIT_S) as guest:
-            assert guest.append(b"x").wait().last.index == 1 and is_owner(owner)
+        with Tablet.open(tmp_path, shared=True, timeout=WAIT_S) as guest:
+            assert guest.count() == 0 and is_owner(owner)
 
 
 def test_the_link_through_which_a_directory_was_opened_may_be_removed(tmp_path):
@@ -67,7 +67,8 @@ def test_a_guest_may_know_the_data_directories_by_other_paths(tmp_path):
 
 @pytest.mark.real_time
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
-def test_the_directorys_access_control_list_decides_who_is_served():
+@pytest.mark.parametrize("kind", [Log, Tablet])
+def test_the_directorys_access_control_list_decides_who_may_write(kind):
     def set_list(writer):
         """The directory's group may only read it."""
         entries = [(0x01, 7, 0), (0x02, 7, writer), (0x04, 5, 0), (0x10, 7, 0), (0x20, 5, 0)]
@@ -77,7 +78,10 @@ def test_the_directorys_access_control_list_decides_who_is_served():
     def append(user):
         os.setgroups([]), os.setgid(61001), os.setuid(user)
         try:
-            Log.open(directory, shared=True).append(b"x").wait()
+            opened = kind.open(directory, shared=True)
+            if kind is Log:
+                for _ in range(3):
+                    opened.append(os.urandom(10_000)).wait()
         except DiskError:
             os._exit(3)
 
@@ -89,7 +93,12 @@ def test_the_directorys_access_control_list_decides_who_is_served():
     with tempfile.TemporaryDirectory() as directory:        # Other users cannot enter pytest's directories.
         os.chown(directory, 0, 61001)
         set_list(61002)
-        with Log.open(directory, create=True, shared=True):
+        options = {"create": True, "segment_size": "16KiB"} if kind is Log else {"create": people_schema()}
+        with kind.open(directory, shared=True, **options) as own:
+            if kind is Log:     # Its lock file has got the list, and passes it on.
+                own.append(b"x").wait()
+                assert is_served(61002) and not is_served(61003) and own.append(b"x").wait().last.index == 5
+                return
             assert is_served(61002) and not is_served(61003)
             set_list(61003)
             wait_until(lambda: is_served(61003))
@@ -152,14 +161,14 @@ def test_a_pool_that_spawns_takes_a_shared_log_as_an_argument(tmp_path):
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("role", ["unshared", "owner", "guest"])
+@pytest.mark.parametrize("role", ["unshared", "first", "second"])
 def test_a_forked_workers_appends_are_written_when_it_ends(tmp_path, role):
     def work():
         kept.append(log := Log.open(tmp_path, create=True, shared=role != "unshared", when_full="wait"))
         for _ in range(2000):
             log.append(b"x")
 
-    kept = [Log.open(tmp_path, create=True, shared=True)] if role == "guest" else []
+    kept = [Log.open(tmp_path, create=True, shared=True)] if role == "second" else []
     (worker := FORK.Process(target=work)).start()
     worker.join()
     with kept[0] if kept else Log.open(tmp_path) as log:

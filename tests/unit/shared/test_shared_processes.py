@@ -77,9 +77,8 @@ class SharedTabletUser:
 USERS = pytest.mark.parametrize("user_type", [SharedLogUser, SharedTabletUser])
 
 
-@USERS
 @pytest.mark.parametrize("step", ["received", "announced", "written"])
-def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start, user_type, step):
+def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start, step):
     def own():
         def announce(*arguments):
             if step != "received":
@@ -89,14 +88,14 @@ def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start,
             connection.Connection.send = die
 
         send_numbers, connection.send_numbers = connection.send_numbers, announce
-        with user_type(tmp_path).opened:
+        with SharedTabletUser(tmp_path).opened:
             is_open.set()
             signal.pause()
 
     is_open = FORK.Event()
     owner = start(own)
     assert is_open.wait(WAIT_S)
-    user = user_type(tmp_path)
+    user = SharedTabletUser(tmp_path)
     user.write(7)
     owner.join(WAIT_S)
     assert owner.exitcode == -signal.SIGKILL and user.numbers() == [7]
@@ -110,7 +109,7 @@ def test_no_acknowledged_write_is_lost_or_repeated_while_processes_are_killed(tm
         while True:
             user.write(slot * 10**6 + counts[slot])
             counts[slot] += 1
-            if is_owner(user.opened):
+            if is_owner(user.opened) or user_type is SharedLogUser:
                 owner.value = slot
 
     kill_count, luck = tries(12), random.Random(1)
@@ -194,9 +193,10 @@ def fork_without_hooks():
     return ctypes.PyDLL(None).fork()
 
 
-def test_an_idle_child_does_not_hide_the_death_of_its_parent(tmp_path, start):
+@USERS
+def test_an_idle_child_does_not_hide_the_death_of_its_parent(tmp_path, start, user_type):
     def own():
-        with Log.open(tmp_path, create=True, shared=True):
+        with user_type(tmp_path).opened:
             is_open.set()
             is_connected.wait()
             if os.fork():
@@ -209,9 +209,9 @@ def test_an_idle_child_does_not_hide_the_death_of_its_parent(tmp_path, start):
     start(own)
     try:
         assert is_open.wait(WAIT_S)
-        with Log.open(tmp_path, shared=True) as log:
+        with user_type(tmp_path).opened as opened:
             is_connected.set()
-            wait_until(lambda: is_owner(log))
+            wait_until(lambda: is_owner(opened) or opened.stats()["sharing"].get("processes") == [os.getpid()])
     finally:
         os.close(hold)
         os.close(release)
@@ -283,35 +283,25 @@ def test_greenlets_share_a_log_that_was_opened_before_or_after_the_patch(tmp_pat
     assert (done.stdout, done.stderr) == ("200 200\n", "")
 
 
-SENDS_TO_A_DEAD_OWNER = """
-import subprocess, sys
-from kudu_storage import Log
-dies_after_a_write = f'''
-import os, signal
-from kudu_storage import Log
-log = Log.open({sys.argv[1]!r}, create=True, shared=True)
-print(flush=True)
-next(entry for entry in log.tail(1) if entry.index == 2)
-os.kill(os.getpid(), signal.SIGKILL)
-'''
-owner = subprocess.Popen([sys.executable, "-c", dies_after_a_write], stdout=subprocess.PIPE)
-owner.stdout.readline()
+WAITS_FOR_THE_LOCK = """
 from gevent import monkey
-monkey.patch_all(os=False, signal=False, subprocess=False)
-with Log.open(sys.argv[1], shared=True) as guest:
-    guest.append(b"a").wait()
-    guest.append(b"b")
-    owner.wait()        # No greenlet runs meanwhile, so the announcement stays in the socket.
-    guest.append(b"c").wait()
-    print(*(bytes(entry.payload).decode() for entry in guest.read()))
+monkey.patch_all()
+import gevent, sys
+from kudu_storage import Log
+first, second = [Log.open(sys.argv[1], create=True, shared=True) for _ in range(2)]
+with first._log._files.recovered():
+    writers = [gevent.spawn(lambda: second.append(b"x").wait().last.index) for _ in range(3)]
+    with gevent.Timeout(0.05, False):
+        second.append(b"x").wait()
+print(*sorted(writer.get() for writer in writers), second.stats()["groups"])
 """
 
 
-def test_a_greenlet_that_sends_to_a_dead_owner_does_not_make_an_append_repeat(tmp_path):
+def test_other_greenlets_run_while_one_waits_for_the_lock_and_they_share_a_write(tmp_path):
     pytest.importorskip("gevent")
-    done = subprocess.run([sys.executable, "-c", SENDS_TO_A_DEAD_OWNER, tmp_path], capture_output=True, text=True,
+    done = subprocess.run([sys.executable, "-c", WAITS_FOR_THE_LOCK, tmp_path], capture_output=True, text=True,
                           timeout=120)
-    assert done.stdout == "a b c\n", done.stderr
+    assert (done.stdout, done.stderr) == ("2 3 4 1\n", "")
 
 
 TABLET_GREENLETS = """
@@ -363,35 +353,48 @@ if pid:
 """
 
 
-def test_a_logs_owner_serves_whether_or_not_it_runs_gevents_loop(tmp_path):
+def test_a_log_works_whether_or_not_another_process_runs_gevents_loop(tmp_path):
     pytest.importorskip("gevent")
     done = subprocess.run([sys.executable, "-c", PRELOADED, tmp_path], capture_output=True, text=True, timeout=120)
     assert (done.stdout, done.stderr) == ("100 True\n", "")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
-@USERS
-def test_root_does_not_become_the_owner_of_another_users_files(tmp_path, user_type):
-    user_type(tmp_path).opened.close()
+def test_root_does_not_become_the_owner_of_another_users_tablet(tmp_path):
+    SharedTabletUser(tmp_path).opened.close()
     for path in tmp_path.rglob("*"):
         os.chown(path, 65534, 65534)
     with pytest.raises(InvalidArgument, match="could not open the files that root would write"):
-        user_type(tmp_path)
+        SharedTabletUser(tmp_path)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+def test_the_files_that_root_adds_to_another_users_log_belong_to_that_user(tmp_path):
+    SharedLogUser(tmp_path).opened.close()
+    for path in tmp_path.rglob("*"):
+        os.chown(path, 65534, 65534)
+    with SharedLogUser(tmp_path).opened as log:
+        log.append_many([b"1", b"2"]).wait(), log.truncate_after(1), log.consumer("mail")
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in tmp_path.iterdir()} == {(65534, 65534)}
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
-@pytest.mark.parametrize("mode", [0o755, 0o777])
-def test_only_a_user_who_may_write_the_directory_is_served(start, mode):
+@pytest.mark.parametrize("mode", [0o755, 0o775, 0o777])
+def test_only_a_user_who_may_write_the_files_can_append(start, mode):
     def append():
-        os.setgroups([]), os.setgid(65534), os.setuid(65534)
-        if mode == 0o777:
-            Log.open(directory, shared=True).append(b"x").wait()
-        else:
-            with pytest.raises(DiskError, match="only users who may write"):
+        os.setgroups([65533]), os.setgid(65534), os.setuid(65534)
+        if mode == 0o755:
+            with pytest.raises(DiskError, match="Permission denied"):
                 Log.open(directory, shared=True)
+            return
+        with Log.open(directory, shared=True) as log:
+            for _ in range(3):
+                log.append(os.urandom(10_000)).wait()
 
     with tempfile.TemporaryDirectory() as directory:        # Other users cannot enter pytest's directories.
+        os.chown(directory, 0, 65533)
         Path(directory).chmod(mode)
-        with Log.open(directory, create=True, shared=True) as log:
+        with Log.open(directory, create=True, shared=True, segment_size="16KiB") as log:
+            log.append(b"x").wait()
             require_success(start(append))
-            assert log.last.index == (mode == 0o777)
+            assert log.last.index == (1 if mode == 0o755 else 4)

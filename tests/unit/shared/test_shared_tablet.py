@@ -4,13 +4,14 @@ from __future__ import annotations
 import datetime
 import decimal
 import errno
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pyarrow as pa
 import pytest
 from support.sharing import Watched, is_owner, people_schema, public_names, responses_lost
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -24,7 +25,8 @@ from kudu_storage.errors import (
     RowExists,
     Unsupported,
 )
-from kudu_storage.shared import tablet_service
+from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
+from kudu_storage.shared import election, tablet_service
 
 KINDS = "insert", "insert_ignore", "upsert", "upsert_ignore", "update", "update_ignore", "delete", "delete_ignore"
 
@@ -271,3 +273,50 @@ def test_a_failed_tablet_is_reopened_by_the_next_call(owner, guest):
         owner._membership.local.log.writer.poison(errno.EIO)
         tablet.insert_arrow(people([key]))
         assert guest.count() == owner.count() == key + 1
+
+
+# -- the socket --------------------------------------------------------------------------------------------------------
+def test_another_protocol_version_is_refused(tmp_path, monkeypatch):
+    with Tablet.create(tmp_path, people_schema(), shared=True):
+        monkeypatch.setattr(election, "PROTOCOL_VERSION", 0)
+        with pytest.raises(Unsupported, match="incompatible release"):
+            Tablet.open(tmp_path, shared=True)
+
+
+def test_neither_a_long_path_nor_a_default_timeout_of_sockets_has_an_effect(tmp_path):
+    socket.setdefaulttimeout(0)
+    try:
+        with Tablet.create(path := tmp_path / ("long" * 50), people_schema(), shared=True), \
+                Tablet.open(path, shared=True) as guest:
+            assert guest.count() == 0 and not is_owner(guest)
+    finally:
+        socket.setdefaulttimeout(None)
+
+
+@pytest.mark.parametrize(("directory_mode", "socket_mode"), [(0o755, 0o200), (0o775, 0o220), (0o777, 0o222)])
+def test_the_socket_admits_those_who_may_write_the_directory(tmp_path, directory_mode, socket_mode):
+    Tablet.create(tmp_path, people_schema()).close()
+    tmp_path.chmod(directory_mode)
+    with Tablet.open(tmp_path, shared=True):
+        assert (tmp_path / OWNER_SOCKET_NAME).stat().st_mode & 0o777 == socket_mode
+
+
+def test_readers_and_anchors_of_the_log_go_on_with_the_next_owner(tmp_path):
+    def insert(tablet, keys):
+        for key in keys:
+            tablet.new_session("sync").apply(tablet.new_insert((key, "x" * 50_000)))
+
+    with Tablet.create(tmp_path, people_schema(), shared=True) as owner, Tablet.open(tmp_path, shared=True) as guest:
+        insert(owner, range(30))
+        log = guest.log
+        reader, follower, mail = log.read(), log.tail(), log.consumer("mail")
+        assert [next(iterator).index for iterator in (reader, follower, mail)] == [1, 1, 1]
+        with log.anchor(1, "audit"):
+            end = log.last.index
+            owner.close()
+            insert(guest, [30])
+            assert [entry.index for entry in reader] == list(range(2, end + 1))
+            for iterator in follower, mail:
+                assert [next(iterator).index for _ in range(end)] == list(range(2, end + 2))
+            mail.commit()
+            wait_until(lambda: "audit" in [anchor.owner for anchor in guest._own.log.anchors.holders()])

@@ -18,7 +18,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.fs import fs
-from kudu_storage.errors import InvalidArgument, NoSpace, OutcomeUnknown, WaitTimeout
+from kudu_storage.errors import InvalidArgument, OutcomeUnknown, WaitTimeout
 from kudu_storage.shared.guest_server import GuestServer
 from kudu_storage.shared.messages import NUMBERS
 
@@ -135,28 +135,13 @@ def test_the_next_owner_only_looks_up_a_write_that_was_announced_and_given_up(ow
     assert guest.get(2) == (2, "once")
 
 
-def test_an_append_that_failed_is_not_repeated_after_a_later_one(tmp_path, monkeypatch):
-    with Log.open(tmp_path, create=True, shared=True) as owner, Log.open(tmp_path, shared=True) as guest:
-        with responses_lost(monkeypatch):
-            tokens = [guest.append(b"%d" % number) for number in range(3)]
-            wait_until(lambda: all(token._call.announcement for token in tokens))
-            for place in 0, 2:      # as if they had failed for lack of space
-                tokens[place]._call.announcement = NUMBERS.pack(1, 1, 0)
-            owner.close()
-            with pytest.raises(NoSpace, match="later ones"):
-                tokens[0].wait()
-        assert [token.last.index for token in tokens[1:]] == [2, 4]
-
-
-def test_no_append_is_repeated_after_its_announcement_could_not_be_read(tmp_path, monkeypatch):
-    with Log.open(tmp_path, create=True, shared=True), Log.open(tmp_path, shared=True) as guest:
-        with monkeypatch.context() as patch:
-            patch.setattr(wait_until(lambda: guest._link._receiver), "_handle", None)
-            token = guest.append(b"once")
-            wait_until(lambda: token._call.is_done)
-        with pytest.raises(OutcomeUnknown):
-            token.wait()
-        assert guest.flush() is None and list(guest.payloads()) == [b"once"]
+def test_a_response_that_cannot_be_read_fails_its_call_and_no_later_one(owner, guest, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(wait_until(lambda: guest._membership.link._receiver), "_handle", None)
+        with pytest.raises((OutcomeUnknown, TypeError)):
+            guest.log.drop_consumer("missing")
+    wait_until(lambda: not guest._membership.link._has_thread)
+    assert guest.get(1) == (1, "first")
 
 
 # -- timeouts ----------------------------------------------------------------------------------------------------------
@@ -235,16 +220,16 @@ def test_a_long_wait_names_a_silent_owner_as_does_the_command(owner, guest, monk
     assert "No process" in CliRunner().invoke(fs, ["owner", owner.path]).stdout
 
 
-def test_a_logging_handler_may_write_to_the_log_that_the_record_is_about(tmp_path):
+def test_a_logging_handler_may_use_the_tablet_that_the_record_is_about(tmp_path):
     class Spool(logging.Handler):
         def emit(self, record):
             try:
-                guest.append(b"warning").wait()
+                guest.count()
             except Exception as error:
                 errors.append(error)
 
-    path, errors, handler = tmp_path / "log", [], Spool()
-    with Log.open(path, create=True, shared=True) as owner, Log.open(path, shared=True) as guest:
+    path, errors, handler = tmp_path / "table", [], Spool()
+    with Tablet.create(path, people_schema(), shared=True) as owner, Tablet.open(path, shared=True) as guest:
         logging.getLogger("kudu_storage.shared.link").addHandler(handler)
         try:
             path.rename(tmp_path / "away")
@@ -253,4 +238,4 @@ def test_a_logging_handler_may_write_to_the_log_that_the_record_is_about(tmp_pat
         finally:
             logging.getLogger("kudu_storage.shared.link").removeHandler(handler)
         (tmp_path / "away").rename(path)
-        assert guest.append(b"back").wait().last.index == 1
+        assert guest.count() == 0

@@ -151,17 +151,20 @@ EXPORT int sem_post(sem_t *semaphore) {
 
 /* -- raw system calls, which Rust's and C++'s standard libraries make ---------------------------------------------- */
 static long futex(uint32_t *word, int operation, uint32_t value, const struct timespec *timeout) {
+    /* Each process maps a shared word at another address, but at the same place in a page. Mixing up two only wakes more. */
+    static char page[4096];
+    uint64_t key = operation & FUTEX_PRIVATE_FLAG ? KEY(word) : key_in(NONE, &page[(uintptr_t)word % sizeof page]);
     switch (operation & FUTEX_CMD_MASK) {
     case FUTEX_WAKE:
     case FUTEX_WAKE_BITSET:
-        return wake(KEY(word), (int)MIN(value, (uint32_t)THREADS_MAX));
+        return wake(key, (int)MIN(value, (uint32_t)THREADS_MAX));
     case FUTEX_WAIT:
     case FUTEX_WAIT_BITSET:
         if (*word != value)
             return FAIL(EAGAIN);
         bool is_relative = (operation & FUTEX_CMD_MASK) == FUTEX_WAIT;
         int64_t deadline_ns = !timeout ? NEVER : is_relative ? kernel->now_ns + duration_of(timeout) : deadline_of(timeout);
-        return wait_for(KEY(word), deadline_ns) ? 0 : FAIL(ETIMEDOUT);
+        return wait_for(key, deadline_ns) ? 0 : FAIL(ETIMEDOUT);
     default:
         panic("a futex operation that is not simulated");
     }

@@ -32,7 +32,7 @@ class Machine:
         self.host = Machines.current.add_host("machine")
         self.disk = self.host.add_disk("disk")
         self.path = str(self.disk.path / "shared")
-        self.durability = "os" if seed % 4 == 3 else "fsync"
+        self.durability = "os" if seed % 4 == 3 else "interval:20ms" if seed % 8 == 6 else "fsync"
         self.events, self.history = Events(str(Machines.current.world.directory / "events")), History()
         self.processes = {}     # with their names
         self.consumers = CONSUMERS if user_type is LogUser else ()
@@ -47,8 +47,10 @@ class Machine:
             self.processes[Machines.current.launcher.start(self.host, arguments, self._user_type.main)] = name
 
     def owner(self):
-        """Returns None during a takeover."""
-        running = (process for process in self.processes if not process.is_paused)
+        """Returns None during a takeover. A log has no owner, so any process will do."""
+        running = [process for process in self.processes if not process.is_paused]
+        if self._user_type is LogUser:
+            return self.rng.choice(running)
         return next((process for process in running if process.call(users.is_owner)), None)
 
     def any(self):
@@ -177,7 +179,7 @@ def fill_disk(machine, rng):
 
 
 def cut_power(machine, rng):
-    """With the durability "os", a power cut may lose acknowledged writes, so all processes are only killed."""
+    """Unless the durability is "fsync", a power cut may lose acknowledged writes, so all processes are only killed."""
     machine.at_a_step()
     machine.kill(*machine.processes)
     if machine.durability == "fsync":

@@ -14,7 +14,6 @@ import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import (
     Collected,
-    KuduStorageError,
     LogClosed,
     OutcomeUnknown,
     RowErrors,
@@ -124,14 +123,6 @@ def name_in(entry):
     return payload[:_NAME_BYTES].decode().rstrip(".")
 
 
-def _wait_for_response_or_ownership(token):
-    """The next append then comes just when a guest has become the owner."""
-    until_s = now() + TICK_S
-    with contextlib.suppress(KuduStorageError):     # The token raises it again.
-        while not token.done and not is_owner() and now() < until_s:
-            time.sleep(0.0002)
-
-
 class LogUser(User):
     _acknowledged_index = 0
 
@@ -161,8 +152,6 @@ class LogUser(User):
                 in_flight.append((names, log.append_many(payloads) if payloads[1:] else log.append(payloads[0])))
             if self.rng.random() < 0.3:
                 time.sleep(self.rng.uniform(0, 0.002))
-            elif in_flight and self.rng.random() < 0.3:
-                _wait_for_response_or_ownership(in_flight[-1][1])
         for names, token in in_flight:
             with self.reporting_errors(names, began_s):
                 self._report(names, token.wait())
@@ -191,11 +180,11 @@ class LogUser(User):
                 self.events.add("leaving", reader)
 
     def hold_anchor(self):
-        """Log GC must keep the anchored entry. The anchor of an owner ends with its log, so only a guest holds one."""
+        """Log GC must keep the anchored entry."""
         log = self.shared
         self.events.add("asking", self.name)
         self.events.add("saw_last", self.name, log.last.index)
-        if not (index := self._acknowledged_index) or is_owner():
+        if not (index := self._acknowledged_index):
             log.gc()
             return
         try:
@@ -203,7 +192,7 @@ class LogUser(User):
         except Collected:
             return
         with anchor:
-            for _ in range(self.rng.choice([1, 3, 6, 35])):     # The last outlasts the grace period of a new owner.
+            for _ in range(self.rng.choice([1, 3, 6])):
                 self.rest()
                 log.gc()
                 self.events.add("read", index, name_in(log.get(index)))

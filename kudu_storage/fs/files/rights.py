@@ -1,4 +1,4 @@
-"""Gives a shared directory's socket the directory's write permissions, so that the kernel decides who may connect."""
+"""Passes a shared directory's write permissions on to its socket or lock file, so that the kernel enforces them."""
 from __future__ import annotations
 
 import contextlib
@@ -12,10 +12,11 @@ _ACL_HEADER_BYTES: Final = 4
 _ACL_ENTRY: Final = struct.Struct("<HHI")       # a tag, permissions, and the id of a user or group
 _OWNING_USER, _OWNING_GROUP, _OTHERS = 0x01, 0x04, 0x20
 _WRITE: Final = 2
+_READ: Final = 4
 
 
 class Rights(NamedTuple):
-    """A directory's owners, its mode, and its POSIX access control list, which is empty if it has none."""
+    """A file's owners, its mode, and its POSIX access control list, which is empty if it has none."""
 
     user: int
     group: int
@@ -23,12 +24,30 @@ class Rights(NamedTuple):
     acl: bytes
 
     @classmethod
-    def of(cls, directory: str) -> Self:
+    def of(cls, file: str | int) -> Self:
         """Raises OSError."""
-        found, acl = os.stat(directory), b""
+        found, acl = os.stat(file), b""
         with contextlib.suppress(OSError):
-            acl = os.getxattr(directory, _ACL)
+            acl = os.getxattr(file, _ACL)
         return cls(found.st_uid, found.st_gid, found.st_mode, acl)
+
+    def extend_to_file(self, fd: int) -> None:
+        """Let those who may write this directory read and write a file, as far as this process may grant that."""
+        found = os.fstat(fd)
+        with contextlib.suppress(OSError):
+            if found.st_uid == 0:
+                os.fchown(fd, self.user, -1)
+        with contextlib.suppress(OSError):
+            if self.acl:
+                os.fchown(fd, -1, self.group)
+                os.setxattr(fd, _ACL, self.acl[:_ACL_HEADER_BYTES] + b"".join(
+                    _ACL_ENTRY.pack(tag, _READ | _WRITE if permissions & _WRITE else permissions & _READ, who)
+                    for tag, permissions, who in _ACL_ENTRY.iter_unpack(self.acl[_ACL_HEADER_BYTES:])))
+            elif self.mode & stat.S_IWOTH:
+                os.fchmod(fd, found.st_mode | 0o666)
+            elif self.mode & stat.S_IWGRP:
+                os.fchown(fd, -1, self.group)
+                os.fchmod(fd, found.st_mode | 0o660)
 
     def admit_writers(self, address: str) -> None:
         """Where a socket cannot have the same rights, it gets fewer. Raises OSError."""

@@ -1,0 +1,30 @@
+from kudu_storage._native.wal.page import SharedPage
+from kudu_storage._native.wal.writer import LogWriter
+
+class SharedWriter(LogWriter):
+    """The writer of one process of a shared log. Call `share()` first, and then `keep()` in a thread.
+
+    Only a replaced directory poisons it. Any other failure fails the batches in its queue, and later ones are written
+    once the log is recovered.
+    """
+
+    def share(self, page: SharedPage, lock_fd: int, participant_count_offset: int, participant_number: int) -> None:
+        """Append at the page's tail. `lock_fd` is a descriptor of the lock file that nothing else uses."""
+    def adopt(self, generation: int, header_after: bytes, codec: int, segment_bytes: int) -> None:
+        """Take over the settings of a generation of the tail, and go on writing."""
+    def keep(self, timeout_s: float) -> bool:
+        """Write what no thread waits for, and tell readers of the entries of other processes.
+
+        Returns True if the log may need recovery. Nothing is written then until `adopt()` or `fail_queue()`.
+        """
+    def fail_queue(self, error: int) -> None:
+        """Fail the queued batches with this errno, because the log could not be recovered. 0 stands for memory."""
+    def request_sync(self) -> None:
+        """Queue a sync of what any process has written, if there is something to sync."""
+    def wait_for_queue(self, *, refuses_more: bool = False) -> None:
+        """Wait until what is queued now has succeeded or failed. A failure is left for `flush()` to raise."""
+    @property
+    def is_closed(self) -> bool: ...
+    @property
+    def blocked_s(self) -> float:
+        """For how long queued batches have waited for another process to release the tail."""

@@ -1,0 +1,30 @@
+"""An eventfd for which a greenlet can wait, and which native code or any thread can signal."""
+from __future__ import annotations
+
+import os
+from typing import Self
+
+
+class EventWaiter:
+    """It is a context manager. Raises OSError if there are not enough descriptors."""
+
+    def __init__(self) -> None:
+        import selectors  # The patched module has the selector that yields.
+
+        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        try:
+            self._selector = selectors.DefaultSelector()
+            self._selector.register(self.fd, selectors.EVENT_READ)
+        except BaseException:
+            os.close(self.fd)
+            raise
+
+    def wait(self, timeout_s: float | None) -> None:
+        self._selector.select(timeout_s)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._selector.close()
+        os.close(self.fd)
