@@ -6,10 +6,11 @@ from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_GET_SIZE, PyBy
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.math cimport ceil
-from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcpy
+from libc.stdint cimport int8_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
 
 import os
+from pickle import dumps
 
 cdef extern from "<sys/socket.h>":
     ssize_t c_send "send"(int fd, const void* data, size_t size, int flags)
@@ -30,6 +31,53 @@ cdef enum:
     HEADER_BYTES = 17
     RECEIVE_BYTES = 32 << 10
     WAIT_MS_MAX = 60_000
+    ATOMIC_BYTES_MAX = 1024     # Linux takes a message of this size into a Unix socket whole or not at all.
+    PLAIN_DEPTH_MAX = 4
+    REQUEST = 1                 # as in messages.py
+    RESULT = 2
+
+# By opcode of a pickle of built-in values, the size of its argument, or minus the size of the argument's length.
+cdef int8_t ARGUMENT_BYTES[256]
+cdef int8_t NOT_PLAIN = 127
+for _opcode in range(256):
+    ARGUMENT_BYTES[_opcode] = NOT_PLAIN
+for _opcodes, _size in ((b".N()]aet\x85\x86\x87\x88\x89\x94", 0), (b"Kh\x80", 1), (b"M", 2), (b"J", 4), (b"G\x95", 8),
+                        (b"C\x8a\x8c", -1), (b"BX", -4)):
+    for _opcode in _opcodes:
+        ARGUMENT_BYTES[_opcode] = _size
+
+
+cdef bint _is_plain(value, int depth) except -1:
+    cdef type kind = type(value)
+    if kind is not tuple and kind is not list:
+        return value is None or kind is int or kind is str or kind is bytes or kind is bool or kind is float
+    if depth == PLAIN_DEPTH_MAX:
+        return False
+    for item in value:
+        if not _is_plain(item, depth + 1):
+            return False
+    return True
+
+
+def plain_pickle(value):
+    return dumps(value, 5) if _is_plain(value, 0) else None
+
+
+def is_plain_pickle(bytes body not None):
+    cdef const uint8_t* data = <const uint8_t*> PyBytes_AS_STRING(body)
+    cdef Py_ssize_t at = 0, end = PyBytes_GET_SIZE(body)
+    cdef int size
+    cdef uint32_t length
+    while at < end:
+        size = ARGUMENT_BYTES[data[at]]
+        at += 1
+        if size == NOT_PLAIN or at + abs(size) > end:
+            return False
+        length = 0
+        if size < 0:
+            memcpy(&length, data + at, <size_t> -size)
+        at += abs(size) + <Py_ssize_t> length
+    return at == end
 
 
 cdef inline void _put_header(char* place, uint8_t kind, uint64_t request_id, uint64_t body_bytes) noexcept:
@@ -66,7 +114,8 @@ cpdef list take_messages(bytearray received):
     return messages
 
 
-def receive_messages(int fd, bytearray received not None, timeout_s):
+cdef int _receive(int fd, bytearray received, timeout_s) except -2:
+    """Append what one receive gives. Returns 1, or 0 after the timeout or a signal, or -1 if the connection has ended."""
     cdef char[RECEIVE_BYTES] data
     cdef pollfd watched
     cdef int timeout_ms = -1 if timeout_s is None else <int> min(ceil(max(<double> timeout_s, 0) * 1000), WAIT_MS_MAX)
@@ -78,11 +127,59 @@ def receive_messages(int fd, bytearray received not None, timeout_s):
             size = recv(fd, data, RECEIVE_BYTES, 0 if timeout_ms < 0 else MSG_DONTWAIT)
             error = errno
     if size <= 0:
-        return [] if size < 0 and (error == EAGAIN or error == EINTR) else None
+        return 0 if size < 0 and (error == EAGAIN or error == EINTR) else -1
     cdef Py_ssize_t before = PyByteArray_GET_SIZE(received)
     PyByteArray_Resize(received, before + size)
     memcpy(PyByteArray_AS_STRING(received) + before, data, <size_t> size)
-    return take_messages(received)
+    return 1
+
+
+def receive_messages(int fd, bytearray received not None, timeout_s):
+    if PyByteArray_GET_SIZE(received) and (left := take_messages(received)):        # by exchange()
+        return left
+    return None if _receive(fd, received, timeout_s) < 0 else take_messages(received)
+
+
+def exchange(receiver, uint64_t request_id, bytes body not None, double timeout_s):
+    cdef bytearray received
+    connection, turn = receiver._connection, receiver._turn
+    if PyBytes_GET_SIZE(body) > ATOMIC_BYTES_MAX - HEADER_BYTES or not turn.acquire(False):
+        return None
+    try:
+        received = connection._received
+        if receiver._has_ended or PyByteArray_GET_SIZE(received) \
+                or not _send_at_once(connection, message(REQUEST, request_id, body)):
+            return None
+        try:
+            _receive(connection._fd, received, timeout_s)
+        except MemoryError:
+            receiver._has_ended, receiver._failure = True, "MemoryError"
+            raise
+        return _take_result(received, request_id)
+    finally:
+        turn.release()
+
+
+cdef bint _send_at_once(connection, bytes framed) except -1:
+    lock = connection._lock
+    if not lock.acquire(False):
+        return False
+    try:
+        return not (connection._is_sending or connection._is_closed) and c_send(
+            connection._fd, PyBytes_AS_STRING(framed), <size_t> PyBytes_GET_SIZE(framed), MSG_DONTWAIT | MSG_NOSIGNAL) > 0
+    finally:
+        lock.release()
+
+
+cdef object _take_result(bytearray received, uint64_t request_id):
+    cdef char[HEADER_BYTES] expected
+    cdef Py_ssize_t size = PyByteArray_GET_SIZE(received) - HEADER_BYTES
+    _put_header(expected, RESULT, request_id, <uint64_t> size)
+    if size < 0 or memcmp(expected, PyByteArray_AS_STRING(received), HEADER_BYTES):
+        return None
+    body = PyBytes_FromStringAndSize(PyByteArray_AS_STRING(received) + HEADER_BYTES, size)
+    PyByteArray_Resize(received, 0)
+    return body
 
 
 cdef ssize_t _send(int fd, const void* data, size_t size) except -1:
@@ -104,7 +201,6 @@ def send_numbers(int fd, uint8_t kind, uint64_t request_id, uint64_t first, uint
     cdef uint64_t[3] numbers = [first, second, third]
     _put_header(framed, kind, request_id, sizeof(numbers))
     memcpy(&framed[HEADER_BYTES], numbers, sizeof(numbers))
-    # Linux takes a message of this size into a Unix socket whole or not at all.
     if _send(fd, framed, sizeof(framed)) == 0:
         raise BlockingIOError()
 

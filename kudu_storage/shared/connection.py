@@ -28,7 +28,7 @@ class Connection:
     """A failure to send ends the connection, which its receiver notices. Only the receiver may call close()."""
 
     def __init__(self, sock: Socket) -> None:
-        self._socket = sock
+        self._socket, self._fd = sock, sock.fileno()
         self._pid = os.getpid()
         # The process at the other end, or 0 if it is in a container that this one cannot see into.
         self.peer_pid: int = _CREDENTIALS.unpack(

@@ -131,6 +131,16 @@ class Link(Generic[_S]):
             raise
         return call.result()
 
+    def ask(self, name: str, *arguments: object) -> Any:
+        """Return the result of a quick request that has no effect, or None if the caller has to use call().
+
+        It keeps no record of the request, which would take longer than the owner does.
+        """
+        if (receiver := self._receiver) is None or self.is_closed:
+            return None
+        result = receiver.ask(next(self._ids), encode((name, arguments)))
+        return None if result is None else decode(result)
+
     def withdraw(self, call: Call) -> None:
         """Give a request up (L5). Its outcome is RequestWithdrawn, unless it has begun."""
         with uninterrupted, self._lock:

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage.errors import Unsupported
+from kudu_storage.shared._wire import is_plain_pickle, plain_pickle
 
 # Two releases can share a directory if they have the same number. Raise it when a message or a pickled class changes.
 # A new kind of request needs no new number if its sender can do without it: an earlier owner responds with an error.
@@ -88,10 +89,12 @@ class _Unpickler(pickle.Unpickler):
 
 
 def encode(value: object) -> bytes:
+    if (plain := plain_pickle(value)) is not None:
+        return plain
     _Pickler(body := io.BytesIO(), 5).dump(value)
     return body.getvalue()
 
 
 def decode(body: bytes) -> Any:
     """Raises Unsupported for a class that is not allowed, and any error for bytes that are not a pickle."""
-    return _Unpickler(io.BytesIO(body)).load()
+    return pickle.loads(body) if is_plain_pickle(body) else _Unpickler(io.BytesIO(body)).load()

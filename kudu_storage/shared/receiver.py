@@ -17,6 +17,7 @@ from typing import Final
 from kudu_storage._native.base.step_lock import Gate, may_yield
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.errors import OutcomeUnknown
+from kudu_storage.shared._wire import exchange
 from kudu_storage.shared.call import Call
 from kudu_storage.shared.connection import Connection
 
@@ -72,6 +73,11 @@ class Receiver:
                     self._turn.release()
             if self._calls or self._has_ended:
                 self.hurry()
+
+    def ask(self, request_id: int, request: bytes) -> bytes | None:
+        """Return the result of a request that has no effect, if it can be had at once. A later one is ignored."""
+        self._has_callers = True
+        return None if self._calls or may_yield() else exchange(self, request_id, request, _TURN_S)
 
     def hurry(self) -> None:
         """Let the link's thread read at once."""

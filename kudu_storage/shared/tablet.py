@@ -30,7 +30,7 @@ from kudu_storage.shared.tablet_service import TabletService
 from kudu_storage.table.operations import KINDS, Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import Row
+from kudu_storage.table.result import Row, _row
 from kudu_storage.tablet.maintenance.operations import Done
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.history import checked_history_seconds
@@ -239,9 +239,12 @@ class SharedTablet(Tablet):
         return self._keeping(GuestScanner(self._guest, timeout))
 
     def get(self, key: Any, *, at: _At = None) -> Row | None:
+        link = self._membership.link
+        if link.local is None and at is None and (found := link.ask("get", self._plain(key))) is not None:
+            return _row(*found) if found else None
         if (service := self._membership.local) is not None:
             return service.tablet.get(key, at=at)
-        return cast(Row | None, self._look_up("get", self._guest.plain_key(key), at))
+        return cast(Row | None, self._look_up("get", self._plain(key), at))
 
     def get_many(self, keys: Iterable[Any], *, at: _At = None) -> list[Row | None]:
         if (own := self._own) is not None:
@@ -253,7 +256,12 @@ class SharedTablet(Tablet):
     def contains(self, key: Any, *, at: _At = None) -> bool:
         if (service := self._membership.local) is not None:
             return service.tablet.contains(key, at=at)
-        return bool(self._look_up("contains", self._guest.plain_key(key), at))
+        key = self._plain(key)
+        found = self._membership.link.ask("look_up", "contains", key, None) if at is None else None
+        return bool(self._look_up("contains", key, at) if found is None else found)
+
+    def _plain(self, key: Any) -> object:
+        return key if type(key) is int or type(key) is str else self._guest.plain_key(key)
 
     def _look_up(self, name: str, keys: object, at: _At) -> Any:
         return self._membership.link.call("look_up", name, keys, _hybrid_time(at))

@@ -267,6 +267,10 @@ class TabletService(LogService):
         run = functools.partial(getattr(self.tablet, name), keys, at=at)
         return Aside(run) if at is not None or (name == "get_many" and len(keys) > _QUICK_KEYS_MAX) else run()
 
+    def serve_get(self, request: Request, key: object) -> tuple[object, ...]:
+        """The result is empty, or the names and the values of the row, which are faster to send than the row."""
+        return () if (row := self.tablet.get(key)) is None else (row._columns, tuple(row))
+
     def serve_open_scan(self, request: Request, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""
         def open_scan() -> tuple[Schema, Schema, int, int]:

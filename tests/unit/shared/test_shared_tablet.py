@@ -1,6 +1,7 @@
 """A shared tablet in one process: a guest behaves like an unshared tablet, and goes on when its owner leaves."""
 from __future__ import annotations
 
+import asyncio
 import datetime
 import decimal
 import errno
@@ -119,6 +120,29 @@ def test_every_method_does_what_it_does_on_an_unshared_tablet(role, request, tmp
     assert list(use_everything(watched)) == list(use_everything(Watched(unshared)))
     assert public_names(Tablet) - watched.used == {"open", "create", "hold_files", "maintained", "maintenance",
                                                    "scan_polars", "sql", "to_pandas", "to_polars"}
+
+
+async def use_in_a_loop(tablet):
+    """Return the results of the methods that have a form for asyncio."""
+    async def write(key):
+        with tablet.new_session() as session:
+            session.apply(tablet.new_insert((key % 8, "x")))
+            await session.flush_async()
+
+    outcomes = await asyncio.gather(*map(write, range(9)), return_exceptions=True)
+    async with tablet.changes(follow=False) as stream:
+        rows = [row async for event in stream if isinstance(event, Upserted) for row in event.rows.tuples()]
+    async with tablet.log.consumer("audit", timeout=0) as entries:
+        indexes = [entry.index async for entry in entries]
+        await entries.acommit()
+    return list(map(type, outcomes)), sorted(rows), indexes, tablet.log.consumers()
+
+
+@pytest.mark.parametrize("role", ["owner", "guest"])
+def test_tasks_get_what_they_get_from_an_unshared_tablet(role, request, tmp_path):
+    with Tablet.create(tmp_path / "unshared", people_schema()) as unshared:
+        found = asyncio.run(use_in_a_loop(request.getfixturevalue(role)))
+        assert found == asyncio.run(use_in_a_loop(unshared)) and found[0][-1] is RowErrors and len(found[1]) == 8
 
 
 def test_values_of_all_types_reach_a_guest(path):

@@ -177,6 +177,17 @@ def test_a_timeout_ends_a_call_while_the_owner_is_stopped(guest, monkeypatch, na
         assert 3 <= time.monotonic() - began < 4
 
 
+def test_a_lookup_is_not_confused_by_the_late_response_to_an_earlier_one(owner, guest, monkeypatch):
+    def get_slowly(tablet, key, **options):
+        time.sleep(pauses.pop() if pauses else 0)
+        return get(tablet, key, **options)
+
+    owner.insert_arrow(pa.table({"id": [2], "name": ["second"]}))
+    get, pauses = Tablet.get, [0, 0.011, 0.02, 0, 0.009] * 10
+    monkeypatch.setattr(Tablet, "get", get_slowly)
+    assert [guest.get(number % 3) for number in range(60)] == [None, (1, "first"), (2, "second")] * 20
+
+
 def test_an_owner_that_responds_decides_what_a_timeout_covers(owner, guest, monkeypatch):
     alter = Tablet.alter
     monkeypatch.setattr(Tablet, "alter", lambda *arguments, **options: time.sleep(10) or alter(*arguments, **options))
