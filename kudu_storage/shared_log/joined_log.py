@@ -21,8 +21,8 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, 
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared_log.anchors import SharedAnchorRecord, SharedAnchors
+from kudu_storage.shared_log.append_thread import AppendThread
 from kudu_storage.shared_log.files import Opening, SharedFiles
-from kudu_storage.shared_log.keeper import Keeper
 from kudu_storage.shared_log.layout import Cell, Lock
 from kudu_storage.shared_log.locks import holder_of, is_locked
 from kudu_storage.shared_log.reading import SharedFollower, SharedReading
@@ -62,12 +62,12 @@ class JoinedLog(Log):
             if files.settings.archive is not None:
                 module = importlib.import_module("kudu_storage.shared_log.archive")
                 self._archive = module.SharedLogArchive(files, opening.options, writer)
-            keeper = Keeper(files, writer, self.anchors, opening.options.interval_s)
+            append_thread = AppendThread(files, writer, self.anchors, opening.options.interval_s)
             try:
-                keeper.start()
+                append_thread.start()
             except RuntimeError as error:
                 raise OutOfMemory(f"cannot start the thread of a shared log: {error}", path=self._path) from error
-            self._leave = functools.partial(_leave, self._pid, files, keeper, self._reading, self._archive)
+            self._leave = functools.partial(_leave, self._pid, files, append_thread, self._reading, self._archive)
             self._finalizer = Finalizer(self, _leave_quietly, writer, self._leave)
             undo.pop_all()
         self._start_serving()
@@ -249,7 +249,8 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
     return writer
 
 
-def _leave(pid: int, files: SharedFiles, keeper: Keeper, reading: SharedReading, archive: Archive | None) -> None:
+def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: SharedReading,
+           archive: Archive | None) -> None:
     with contextlib.ExitStack() as stack:
         stack.callback(reading.close)
         if pid != os.getpid():      # The fork has closed the rest.
@@ -259,7 +260,7 @@ def _leave(pid: int, files: SharedFiles, keeper: Keeper, reading: SharedReading,
             stack.callback(archive.close)
         if reading.writer.waiters is not None:
             stack.callback(reading.writer.waiters.close)
-        keeper.leave()
+        append_thread.leave()
 
 
 def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:
@@ -274,7 +275,7 @@ def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:
                     leave_now()
                 log_loss(writer)
 
-    if is_background_thread():      # It may be the keeper, which the queue waits for.
+    if is_background_thread():      # It may be the append thread, which the queue waits for.
         start_thread(leave)
     else:
         leave()

@@ -17,7 +17,7 @@ K7  Making a segment ahead of need never fails the log, and holds no thread that
 K8  A log whose directory was deleted, or replaced by another, acknowledges nothing more: seen after each sync, by the segment's
     name, and before each new segment, by the directory's lock file. The other directory is not written to.
 K9  In a shared log (sharing.pyx), a failure fails all that is queued, as in K4, and the log is recovered before the next write.
-    The indexes are those of all processes. The log's keeper, a Python thread, writes in place of the pool.
+    The indexes are those of all processes. The log's append thread, a Python thread, writes in place of the pool.
 """
 from libc.errno cimport EAGAIN, EIO, ENOMEM, ESTALE
 from libc.stddef cimport size_t
@@ -45,8 +45,8 @@ from kudu_storage._native.wal.index_writer cimport index_drop, index_flush
 from kudu_storage._native.wal.page cimport EVERY_WAITER, interrupt_event, note_failure, wait_for_event
 from kudu_storage._native.wal.segment_files cimport FIRST_ALLOCATION, OUT_OF_MEMORY, cut_segment, is_no_space
 from kudu_storage._native.wal.sharing cimport (
-    KEEPER_IS_NEEDED, LOCK_IS_BUSY, close_shared_segment, follow_page, forget_segment, release_group, sync_shared,
-    trim_shared_segment, write_shared,
+    APPEND_THREAD_IS_NEEDED, LOCK_IS_BUSY, close_shared_segment, follow_page, forget_segment, release_group,
+    sync_shared, trim_shared_segment, write_shared,
 )
 from kudu_storage._native.wal.state cimport (
     AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, core_retain,
@@ -101,7 +101,7 @@ cdef void core_lock(LogCore* core) noexcept nogil:
 # -- appending ---------------------------------------------------------------------------------------------------------
 cdef inline bint _can_pump(const LogCore* core) noexcept nogil:
     """Whether a thread would find something that it can write. Call with the mutex held."""
-    return not core.pumping and core.queue_first != NULL and not core.sharing.needs_keeper
+    return not core.pumping and core.queue_first != NULL and not core.sharing.needs_append_thread
 
 
 cdef inline bint _is_much(const LogCore* core) noexcept nogil:
@@ -349,7 +349,7 @@ cdef bint core_listen(LogCore* core, Listener* listener) noexcept nogil:
     if core_token_state(core, listener.epoch, listener.serial, listener.index) != TOKEN_PENDING:
         return True
     if listener.epoch == NULL:
-        _wake_keeper(core)
+        _wake_append_thread(core)
     listener.next = core.listeners
     core.listeners = listener
     return False
@@ -410,7 +410,7 @@ cdef void _write_group(LogCore* core) noexcept nogil:
 
 
 cdef bint _write_shared_group(LogCore* core) noexcept nogil:
-    """Like _write_group(). Returns False if the group has to wait for another process or for the keeper."""
+    """Like _write_group(). Returns False if the group has to wait for another process or for the append thread."""
     cdef Group group
     cdef int64_t status
     cdef int synced = 0
@@ -436,12 +436,12 @@ cdef bint _write_shared_group(LogCore* core) noexcept nogil:
 
 
 cdef bint _is_postponed(LogCore* core, int64_t status) noexcept nogil:
-    """Whether a status says to try again later. It calls the keeper if that is needed. Call with the mutex held."""
-    if status == KEEPER_IS_NEEDED:
-        core.sharing.needs_keeper = True
-        _wake_keeper(core)
+    """Whether a status says to try again later. It wakes the append thread if needed. Call with the mutex held."""
+    if status == APPEND_THREAD_IS_NEEDED:
+        core.sharing.needs_append_thread = True
+        _wake_append_thread(core)
         pthread_cond_signal(&core.work)
-    return status == KEEPER_IS_NEEDED or status == LOCK_IS_BUSY
+    return status == APPEND_THREAD_IS_NEEDED or status == LOCK_IS_BUSY
 
 
 cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
@@ -544,7 +544,7 @@ cdef void core_schedule(LogCore* core) noexcept nogil:
         return
     core.scheduled = True
     if _is_shared(core):
-        _wake_keeper(core)
+        _wake_append_thread(core)
         return
     core_retain(core)
     if not pool_run(&core.queue_job):
@@ -577,7 +577,8 @@ cdef void _serve(LogCore* core, int64_t until_us) noexcept nogil:
     cdef int64_t mark
     cdef bint wanted
     pthread_mutex_lock(&core.mutex)
-    while core.poison_errno == 0 and not core.sharing.needs_keeper and (until_us == INT64_MAX or monotonic_us() < until_us):
+    while (core.poison_errno == 0 and not core.sharing.needs_append_thread
+           and (until_us == INT64_MAX or monotonic_us() < until_us)):
         wanted = core.urgent or core.closing or _is_much(core)
         if core.pumping or not wanted:
             mark = core.next_serial
@@ -670,14 +671,14 @@ cdef void _rest(LogCore* core) noexcept nogil:
     pthread_mutex_unlock(&core.mutex)
 
 
-# -- the keeper of a shared log ----------------------------------------------------------------------------------------
-cdef void _wake_keeper(LogCore* core) noexcept nogil:
+# -- the append thread of a shared log ---------------------------------------------------------------------------------
+cdef void _wake_append_thread(LogCore* core) noexcept nogil:
     if _is_shared(core):
         interrupt_event(&core.sharing.page.acknowledged, core.sharing.wake_bit)
 
 
 cdef void _wait_for_page(LogCore* core, uint32_t seen, bint is_reading, int64_t until_us) noexcept nogil:
-    """Wait for _wake_keeper(), and if `is_reading` for any process's entries. Call with the mutex held."""
+    """Wait for _wake_append_thread(), and if `is_reading` for any process's entries. Call with the mutex held."""
     pthread_mutex_unlock(&core.mutex)
     wait_for_event(&core.sharing.page.acknowledged, seen, core.sharing.wake_bit | (EVERY_WAITER if is_reading else 0), until_us)
     pthread_mutex_lock(&core.mutex)
@@ -687,7 +688,7 @@ cdef bint core_keep(LogCore* core, int64_t until_us) noexcept nogil:
     cdef uint32_t seen
     cdef bint is_needed
     pthread_mutex_lock(&core.mutex)
-    while not core.closed and not core.sharing.needs_keeper and monotonic_us() < until_us:
+    while not core.closed and not core.sharing.needs_append_thread and monotonic_us() < until_us:
         seen = load_acquire(&core.sharing.page.acknowledged)
         if core.listeners != NULL:
             follow_page(core)
@@ -698,7 +699,7 @@ cdef bint core_keep(LogCore* core, int64_t until_us) noexcept nogil:
             pthread_mutex_lock(&core.mutex)
         else:
             _wait_for_page(core, seen, core.listeners != NULL, until_us)
-    is_needed = core.sharing.needs_keeper
+    is_needed = core.sharing.needs_append_thread
     pthread_mutex_unlock(&core.mutex)
     return is_needed
 
@@ -713,12 +714,12 @@ cdef void _wait_for_leader(LogCore* core) noexcept nogil:
 cdef uint8_t* core_adopt(LogCore* core, int64_t generation, uint8_t* header_after, size_t header_after_bytes, int codec,
                          int64_t segment_bytes) noexcept nogil:
     pthread_mutex_lock(&core.mutex)
-    core.sharing.needs_keeper = True        # No new leader begins, so the wait ends.
+    core.sharing.needs_append_thread = True        # No new leader begins, so the wait ends.
     _wait_for_leader(core)
     if not core.closed:
         core.header_after, header_after = header_after, core.header_after
         core.header_after_bytes, core.codec, core.segment_bytes = header_after_bytes, codec, segment_bytes
-        core.sharing.generation, core.sharing.needs_keeper = generation, False
+        core.sharing.generation, core.sharing.needs_append_thread = generation, False
         core.index_count = 0
         index_drop(core)                    # A truncation may have removed its chunk.
         follow_page(core)
@@ -734,7 +735,7 @@ cdef void core_fail_queue(LogCore* core, int error, const char* what) noexcept n
     if not core.closed:
         follow_page(core)
         _poison(core, error, what)
-    core.sharing.needs_keeper = False
+    core.sharing.needs_append_thread = False
     _announce(core)
     pthread_mutex_unlock(&core.mutex)
 
@@ -846,7 +847,7 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
     cache_clear(&core.cache)
     _show(core)
     _announce(core)
-    _wake_keeper(core)
+    _wake_append_thread(core)
     pthread_cond_broadcast(&core.progress)
     pthread_mutex_unlock(&core.mutex)
     return status

@@ -2,7 +2,7 @@ from kudu_storage._native.wal.page import SharedPage
 from kudu_storage._native.wal.writer import LogWriter
 
 class SharedWriter(LogWriter):
-    """The writer of one process of a shared log. Call `share()` first, and then `keep()` in a thread.
+    """The writer of one process of a shared log. Call `share()` first, and then `serve()` in a thread.
 
     Only a replaced directory poisons it. Any other failure fails the batches in its queue, and later ones are written
     once the log is recovered.
@@ -12,7 +12,7 @@ class SharedWriter(LogWriter):
         """Append at the page's tail. `lock_fd` is a descriptor of the lock file that nothing else uses."""
     def adopt(self, generation: int, header_after: bytes, codec: int, segment_bytes: int) -> None:
         """Take over the settings of a generation of the tail, and go on writing."""
-    def keep(self, timeout_s: float) -> bool:
+    def serve(self, timeout_s: float) -> bool:
         """Write what no thread waits for, and tell readers of the entries of other processes.
 
         Returns True if the log may need recovery. Nothing is written then until `adopt()` or `fail_queue()`.

@@ -40,7 +40,7 @@ cdef class SharedWriter(LogWriter):
             header = core_adopt(self.core, generation, header, size, codec, segment_bytes)
         free(header)
 
-    def keep(self, double timeout_s):
+    def serve(self, double timeout_s):
         cdef int64_t until_us = monotonic_us() + <int64_t> (timeout_s * 1e6)
         cdef bint is_needed
         with nogil:
@@ -68,7 +68,7 @@ cdef class SharedWriter(LogWriter):
             pass
 
     cdef int _wait(self, const Epoch* epoch, int64_t serial, int64_t index, timeout) except -1:
-        """Another process can make it long, so a greenlet lets others run, and the keeper writes."""
+        """Another process can make it long, so a greenlet lets others run, and the append thread writes."""
         cdef int state
         if epoch == NULL or self.is_foreign() or not may_yield():
             return LogWriter._wait(self, epoch, serial, index, timeout)

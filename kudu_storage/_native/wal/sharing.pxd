@@ -11,7 +11,7 @@ from kudu_storage._native.wal.state cimport LogCore
 # Statuses that are no errno. Nothing was written, and the queue stays as it is.
 cdef enum:
     LOCK_IS_BUSY = -(1 << 21)
-    KEEPER_IS_NEEDED = -(1 << 22)       # to recover the log or to adopt its settings, which takes Python
+    APPEND_THREAD_IS_NEEDED = -(1 << 22)       # to recover the log or to adopt its settings, which takes Python
 
 # The leader calls these without the log's mutex. They return 0, -errno, or one of the statuses above.
 # Like write_group(). After a success, the group holds references to the batches as they were written.

@@ -58,12 +58,12 @@ cdef int _take_tail(LogCore* core) noexcept nogil:
     read_tail(page, &own.tail)
     if page.is_dirty or page.history & 1 or own.tail.failure_count != kudu_load(&page.failure_count) \
             or own.tail.generation != own.generation:
-        status = KEEPER_IS_NEEDED
+        status = APPEND_THREAD_IS_NEEDED
     else:
         status = _adopt_segment(core)
         if status == -ENOENT:       # Something else has removed the segment.
             note_failure(page, own.tail.failure_count, ENOENT)
-            status = KEEPER_IS_NEEDED
+            status = APPEND_THREAD_IS_NEEDED
     if status < 0:
         unlock_tail(page, own.lock_fd)
         return status

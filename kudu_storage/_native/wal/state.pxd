@@ -71,7 +71,7 @@ cdef struct Sharing:
     const int64_t* participant_count     # in the page: the most processes that have had the log open at once
     int lock_fd
     int64_t pid
-    uint32_t wake_bit               # with which its keeper waits for the event `acknowledged`
+    uint32_t wake_bit               # with which its append thread waits for the event `acknowledged`
     # the group-commit leader's
     int64_t generation              # whose settings the core has
     Tail tail                       # as of the last time that it held the lock
@@ -81,7 +81,7 @@ cdef struct Sharing:
     int64_t opened_position         # the tail's when that was opened
     int64_t blocked_since_us        # since when another process has the lock, or 0; kudu_store, kudu_load
     # under the mutex
-    bint needs_keeper
+    bint needs_append_thread
     int64_t queued_count            # of entries that will get the next indexes
     int64_t cached_history          # of the batches in the cache
 

@@ -23,7 +23,7 @@ _log = get_logger(__name__)
 _TICK_S: Final = 1.0
 
 
-class Keeper:
+class AppendThread:
     """It ends when the writer is closed, and does not keep the Log alive."""
 
     def __init__(self, files: SharedFiles, writer: SharedWriter, anchors: SharedAnchors, interval_s: float) -> None:
@@ -53,7 +53,7 @@ class Keeper:
 
     def _run(self) -> None:
         while not self._writer.is_closed:
-            is_needed = self._writer.keep(_TICK_S)
+            is_needed = self._writer.serve(_TICK_S)
             try:
                 if is_needed:
                     self._files.recover()
