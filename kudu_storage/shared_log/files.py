@@ -1,8 +1,8 @@
 """The files of a shared log as all its processes see them: joining, recovery, settings and truncation.
 
-R1  The first process to join finds no other. It trusts nothing in the lock file, and recovers the log.
-R2  Whatever went wrong, a death within a write or a failed sync, the remedy is the recovery that opening runs.
-R3  Recovery and truncation hold the locks RETENTION and TAIL, and rewrite the page as the files then are.
+J1  The first process to join finds no other. It trusts nothing in the lock file, and recovers the log.
+J2  Whatever went wrong, a death within a write or a failed sync, the remedy is the recovery that opening runs.
+J3  Recovery and truncation hold the locks RETENTION and TAIL, and rewrite the page as the files then are.
 """
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class SharedFiles:
         self.settings.admit(self._opening.options, self._opening.tablet_id, self.path)
 
     def _begin(self) -> None:
-        """R1."""
+        """J1."""
         opening, options = self._opening, self._opening.options
         if is_locked(self.directory.lock.fd, Lock.PRESENCE) \
                 and self.page.load(Cell.DIRECTORY) != self.participants.directory_inode:
@@ -200,7 +200,7 @@ class SharedFiles:
     # -- recovery and truncation ---------------------------------------------------------------------------------------
     @contextlib.contextmanager
     def recovered(self, *more: Lock) -> Iterator[None]:
-        """Within the block, the log needs no recovery, and no other process changes its files (R3)."""
+        """Within the block, the log needs no recovery, and no other process changes its files (J3)."""
         with self.locks.holding(Lock.RETENTION, *more, Lock.TAIL):
             if self.page.needs_recovery:
                 self._recover(self.settings)
@@ -238,7 +238,7 @@ class SharedFiles:
                 self.disk.sync_dir(self.path)
 
     def _recover(self, settings: Settings) -> None:
-        """R2. After a failure, the page still says that the log needs recovery."""
+        """J2. After a failure, the page still says that the log needs recovery."""
         if not self.directory.is_own:
             raise _disk_error("cannot recover the log", OSError(errno.ESTALE, "its directory was replaced"), self.path)
         self.page.begin_rewrite()

@@ -64,7 +64,7 @@ class SharedPositions:
                         file.write(next_index, self._disk)
 
     def make_durable(self) -> None:
-        """Sync the positions that were read before, since log GC is about to rely on them (C1)."""
+        """Sync the positions that were read before, since log GC is about to rely on them (consumer_positions.C1)."""
         for file in self.files().values():
             sync_file(file.path, self._disk)
 

@@ -366,7 +366,7 @@ def test_readers_consumers_and_anchors_outlast_other_processes(path, first, seco
         assert anchor.index == 200 and not third.gc().segments
 
 
-def test_a_reader_is_told_of_the_log_gc_of_another_process(first, second):
+def test_a_reader_notices_the_log_gc_of_another_process(first, second):
     fill(first, 12)
     reader = second.read()
     assert next(reader).index == second.get(1).index == 1
