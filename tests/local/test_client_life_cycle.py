@@ -23,6 +23,7 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet
+from kudu_storage.background import threads
 from kudu_storage.client import aio
 from kudu_storage.errors import CalledWithin, WrongLoop
 
@@ -277,7 +278,7 @@ def test_an_embedded_session_is_usable_while_its_timer_starts(table: kudu.Table,
     """Under gevent, starting a thread lets other greenlets run."""
     with Tablet.create(tmp_path / "t", table.schema) as tablet:
         session = tablet.new_session("background")
-        with mock.patch.object(threading.Timer, "start", lambda _: session.flush()):
+        with mock.patch.object(threads.Timer, "start", lambda _: session.flush()):
             session.apply(tablet.new_insert((1,)))
         assert keys_of(tablet) == [1]
 
