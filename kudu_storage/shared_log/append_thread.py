@@ -15,7 +15,7 @@ from kudu_storage.background.threads import start_thread
 from kudu_storage.common.time_limits import LONG_WAIT_S, limited
 from kudu_storage.errors import KuduStorageError, LogClosed, NoSpace, WaitTimeout
 from kudu_storage.shared_log.anchors import SharedAnchors
-from kudu_storage.shared_log.files import SharedFiles
+from kudu_storage.shared_log.files import SharedFiles, errno_of
 from kudu_storage.shared_log.layout import Lock
 from kudu_storage.shared_log.locks import holder_of, holder_text
 
@@ -94,7 +94,7 @@ class AppendThread:
     def _fail(self, error: Exception, is_needed: bool) -> None:
         """The next append, or the next tick, tries again."""
         if is_needed:
-            number = errno.ENOSPC if isinstance(error, NoSpace) else getattr(error, "errno", None)
+            number = errno.ENOSPC if isinstance(error, NoSpace) else errno_of(error)
             self._writer.fail_queue(errno.ENOMEM if isinstance(error, MemoryError) else number or errno.EIO)
         if not self._is_failing and not self._writer.is_closed:
             _log.warning("%s: the shared log could not be recovered: %s", self._files.path,

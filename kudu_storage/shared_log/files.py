@@ -13,24 +13,27 @@ import os
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.inheriting_disk import InheritingDisk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.page import PAGE_BYTES, SharedPage
+from kudu_storage.background.threads import sleep
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, KuduStorageError, LogLocked, Unsupported
+from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.fs.files.server_keys import not_encrypted
 from kudu_storage.shared_log.former_owner import exclude_owners
 from kudu_storage.shared_log.layout import FORMAT, PARTICIPANTS_OFFSET, SETTINGS_OFFSET, Cell, Field, Lock, field_of
-from kudu_storage.shared_log.locks import Locks, is_locked
+from kudu_storage.shared_log.locks import Locks
 from kudu_storage.shared_log.participants import Participants
 from kudu_storage.shared_log.positions import SharedPositions
 from kudu_storage.shared_log.settings import Settings, SharedArchive, place_beside
-from kudu_storage.wal.log_directory import LogDirectory, require_log
+from kudu_storage.wal.log_directory import LogDirectory, lock_was_removed, require_log
 from kudu_storage.wal.log_index import clear_above, remove_encrypted
 from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
 from kudu_storage.wal.log_recovery import Recovered, begun_behind, recover
@@ -40,6 +43,9 @@ from kudu_storage.wal.options import LogOptions
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
+
+_PERMISSION_TRIES: Final = 50
+_PERMISSION_PAUSE_S: Final = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +77,7 @@ class SharedFiles:
         self._has_given_options = False
         self._opened = contextlib.ExitStack()
         try:
-            self._open()
+            self._open_when_permitted()
             with self.locks.holding(Lock.JOINING):
                 if self.participants.has_others():
                     self._admit()
@@ -83,6 +89,18 @@ class SharedFiles:
             if isinstance(error, OSError) and not isinstance(error, KuduStorageError):
                 raise _disk_error("cannot share the log", error, self.path) from error
             raise
+
+    def _open_when_permitted(self) -> None:
+        """Another user may have just created the lock file, and be about to extend its permissions."""
+        for _ in range(_PERMISSION_TRIES):
+            try:
+                return self._open()
+            except OSError as error:
+                if errno_of(error) != errno.EACCES or not os.access(self.path, os.W_OK, effective_ids=True):
+                    raise
+            self._opened.close()
+            sleep(_PERMISSION_PAUSE_S)
+        return self._open()
 
     def _open(self) -> None:
         require_log(self.path, self._opening.create)
@@ -107,8 +125,7 @@ class SharedFiles:
 
     def _admit(self) -> None:
         if not (found := self.page.load(Cell.FORMAT)):
-            raise LogLocked(f"other processes have the log open, but their {LOCK_NAME} was removed", path=self.path,
-                            advice="restart those processes")
+            raise lock_was_removed(self.path)
         if found != FORMAT:
             raise Unsupported("another process shares the directory with an incompatible release of kudu-storage",
                               advice="stop the processes of the other release first")
@@ -282,6 +299,13 @@ def _reporting(what: str, path: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise _disk_error(what, error, path) from error
+
+
+def errno_of(error: BaseException | None) -> int | None:
+    """Return the system's number of an error, or of the error that caused it."""
+    while error is not None and not getattr(error, "errno", None):
+        error = error.__cause__
+    return getattr(error, "errno", None)
 
 
 def _disk_error(what: str, cause: OSError, path: str) -> DiskError:

@@ -18,13 +18,14 @@ from kudu_storage.background.threads import is_background_thread, start_thread
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory
+from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared_log.anchors import SharedAnchorRecord, SharedAnchors
 from kudu_storage.shared_log.append_thread import AppendThread
 from kudu_storage.shared_log.files import Opening, SharedFiles
 from kudu_storage.shared_log.layout import Cell, Lock
-from kudu_storage.shared_log.locks import holder_of, is_locked
+from kudu_storage.shared_log.locks import holder_of
 from kudu_storage.shared_log.reading import SharedFollower, SharedReading
 from kudu_storage.wal.archive_port import Archive
 from kudu_storage.wal.consumer_positions import ConsumerPositions

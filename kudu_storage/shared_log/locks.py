@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import _thread
 import contextlib
-import errno
 import fcntl
 import os
-import struct
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -24,34 +22,15 @@ from kudu_storage._native.wal.page import PAGE_BYTES, SharedPage, holder_pid_in
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline
 from kudu_storage.errors import LogClosed, WaitTimeout
+from kudu_storage.fs.files.byte_locks import set_lock
 from kudu_storage.process.unpatched import original
 from kudu_storage.shared_log.layout import Cell, Lock
 
 _log = get_logger(__name__)
-_FLOCK: Final = struct.Struct("hhqqi4x")        # struct flock: type, whence, start, length, pid
 _PATIENCE_S: Final = 2.0        # A short timeout is meant for entries, and not for another process's log GC.
 _POLL_S: Final = 0.002
 _ACTIVITIES: Final = {Lock.TAIL: "writing", Lock.JOINING: "opening", Lock.RETENTION: "removing segments of",
                       Lock.POSITIONS: "moving a consumer of"}
-
-
-def set_lock(fd: int, byte: int, kind: int) -> bool:
-    """Lock or unlock one byte for an open file description. Returns False if another one holds it. Raises OSError."""
-    try:
-        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, byte, 1, 0))
-    except OSError as error:
-        if error.errno not in (errno.EAGAIN, errno.EACCES):
-            raise
-        return False
-    return True
-
-
-def is_locked(fd: int, byte: int, count: int = 1) -> bool:
-    """Return whether another open file description has locked any of these bytes. Raises OSError, LogClosed."""
-    if fd < 0:
-        raise LogClosed("the log is closed")
-    found = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, count, 0))
-    return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)
 
 
 def holder_of(fd: int, lock: Lock) -> int:

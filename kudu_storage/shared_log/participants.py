@@ -10,8 +10,9 @@ from typing import Any, NamedTuple
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.page import SharedPage
 from kudu_storage.errors import LimitExceeded
+from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.shared_log.layout import PARTICIPANT_BYTES, PARTICIPANTS_MAX, Cell, Field, Lock, field_of
-from kudu_storage.shared_log.locks import holder_of, holder_text, is_locked, is_stopped, set_lock
+from kudu_storage.shared_log.locks import holder_of, holder_text, is_stopped
 from kudu_storage.wal.missing_log import LOCK_NAME
 
 

@@ -9,6 +9,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, LogLocked, NotFound
+from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
 from kudu_storage.wal.reader import list_segments
@@ -106,6 +107,8 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
                         path=directory) from error
     try:
         fcntl.flock(lock.fd, kind | fcntl.LOCK_NB)
+        if kind == fcntl.LOCK_EX and _is_shared(directory):
+            raise lock_was_removed(directory)
         if not there:
             disk.sync_dir(directory)
     except BaseException as error:
@@ -116,6 +119,20 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
                                    "writer") from error
         raise
     return lock
+
+
+def _is_shared(directory: str) -> bool:
+    """The processes of a shared log also lock bytes of its directory (shared_log/layout.py)."""
+    try:
+        with LockFile(directory, os.O_RDONLY | os.O_DIRECTORY) as opened:
+            return is_locked(opened.fd, 0, 0)
+    except OSError:     # The file system has no such locks, or the next step meets the same error.
+        return False
+
+
+def lock_was_removed(directory: str) -> LogLocked:
+    return LogLocked(f"other processes have the log open, but their {LOCK_NAME} was removed", path=directory,
+                     advice="restart those processes")
 
 
 def _identity(found: os.stat_result) -> tuple[int, int]:

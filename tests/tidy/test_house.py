@@ -56,6 +56,12 @@ def test_no_finalizer_swallows_ctrl_c() -> None:
     assert not bare, "these want the decorator of uninterrupted.U7"
 
 
+def test_no_class_derives_from_the_thread_class_that_gevent_replaces() -> None:
+    """If gevent patches after the import, `join()` of such a thread never returns."""
+    assert not [f"{name_of(path)}: {node.name}" for path in python_in(*PACKAGES) for node in ast.walk(syntax_of(path))
+                if isinstance(node, ast.ClassDef) and "threading.Thread" in map(ast.unparse, node.bases)]
+
+
 def tracked_files() -> list[Path]:
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True)
     if listed.returncode:

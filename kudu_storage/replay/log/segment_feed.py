@@ -34,17 +34,20 @@ class ScannedSegment:
 Item = tuple[int, BatchChunk, int] | ScannedSegment
 
 
-class SegmentFeed(threading.Thread):
+class SegmentFeed:
     """Scans segments in order. items() yields (number, chunk, end offset), and a ScannedSegment after each segment."""
 
     def __init__(self, segments: list[Segment]) -> None:
-        super().__init__(name="kudu-storage-replay-reader", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="kudu-storage-replay-reader", daemon=True)
         self._segments = segments
         self._given_up = threading.Event()
         self._queue: queue.Queue[Item | BaseException | None] = queue.Queue(QUEUE_CHUNKS)
         self._chunk_count = 0
 
-    def run(self) -> None:
+    def start(self) -> None:
+        self._thread.start()
+
+    def _run(self) -> None:
         try:
             for number, segment in enumerate(self._segments):
                 with segment.readable() as opened:
@@ -87,6 +90,6 @@ class SegmentFeed(threading.Thread):
     def close(self) -> None:
         """Stop reading. It must always be called."""
         self._given_up.set()
-        if self.is_alive():
-            self.join()
+        if self._thread.is_alive():
+            self._thread.join()
         drop_spare_chunks()

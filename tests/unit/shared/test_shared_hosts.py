@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import enum
+import errno
 import multiprocessing
 import os
 import pickle
@@ -18,6 +19,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import DiskError, InvalidArgument, WrongType
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
+from kudu_storage.wal import log_directory
 
 FORK = multiprocessing.get_context("fork")
 
@@ -103,6 +105,16 @@ def test_the_directorys_access_control_list_decides_who_may_write(kind):
             set_list(61003)
             wait_until(lambda: is_served(61003))
             assert not is_served(61002)
+
+
+def test_a_log_is_opened_although_another_user_has_just_created_its_lock_file(tmp_path, monkeypatch):
+    def refuse_once(*_):
+        monkeypatch.undo()
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr(log_directory, "LockFile", refuse_once)
+    with Log.open(tmp_path, create=True, shared=True) as log:
+        assert log.append(b"x").wait().last.index == 1
 
 
 # -- values and versions -----------------------------------------------------------------------------------------------
@@ -213,7 +225,10 @@ def test_a_recycled_child_of_celery_writes_its_appends_and_its_background_sessio
 EVERYTHING = """
 import importlib, sys
 from gevent import monkey
-monkey.patch_all(thread=sys.argv[2] == "thread", queue=sys.argv[2] == "thread")     # asyncio needs both or neither.
+if sys.argv[2] == "after the import":       # as with gunicorn's --preload
+    from kudu_storage import Log, Tablet
+patches_threads = sys.argv[2] != "not threads"
+monkey.patch_all(thread=patches_threads, queue=patches_threads)     # asyncio needs both or neither.
 import gevent, gevent.lock
 from support.sharing import people_schema
 from kudu_storage import Log, Tablet
@@ -265,7 +280,7 @@ print(tablet.sql('select count(*) from "table"').fetchall()[0][0], flush=True)
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("patched", ["thread", "not threads"])
+@pytest.mark.parametrize("patched", ["thread", "not threads", "after the import"])
 def test_every_method_does_the_same_in_every_role_under_gevent(tmp_path, patched):
     pytest.importorskip("gevent")
     run(EVERYTHING, tmp_path, patched)

@@ -192,8 +192,9 @@ def test_no_second_set_of_writers_arises_from_a_removed_or_linked_lock_file(path
     with pytest.raises(LogLocked, match="hard links"):
         Log.open(tmp_path / "linked", shared=True)
     (path / LOCK_NAME).unlink()
-    with pytest.raises(LogLocked, match="was removed"):
-        Log.open(path, shared=True)
+    for shared in (False, True, False):
+        with pytest.raises(LogLocked, match="was removed"):
+            Log.open(path, shared=shared)
     assert first.append(b"2").wait().last.index == 2
 
 

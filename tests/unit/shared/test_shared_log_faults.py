@@ -284,3 +284,17 @@ def test_another_process_takes_over_from_an_archiver_that_fails(opened, tmp_path
     second.flush_archive(WAIT_S)
     wait_until(lambda: first.stats()["archive"]["last_error"] is None)
     assert first.stats()["archive"]["last_archived_segment"] == 2
+
+
+def test_an_append_names_the_cause_of_a_failed_recovery(opened, monkeypatch):
+    def recover(*_):
+        raise DiskError("cannot list the segments") from OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    log = opened()
+    log.append(b"x").wait()
+    monkeypatch.setattr(files, "recover", recover)
+    log._log._files.page.begin_rewrite()
+    with pytest.raises(LogPoisoned, match="Too many open files"):
+        log.append(b"y").wait()
+    monkeypatch.undo()
+    assert log.append(b"z").wait().last.index == 2

@@ -1,0 +1,34 @@
+"""Locks on bytes of a file or a directory. They belong to an open file description, and not to a process."""
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import struct
+from typing import Final
+
+from kudu_storage.errors import LogClosed
+
+_FLOCK: Final = struct.Struct("hhqqi4x")        # struct flock: type, whence, start, length, pid
+
+
+def set_lock(fd: int, byte: int, kind: int) -> bool:
+    """Lock or unlock one byte for an open file description. Returns False if another one holds it. Raises OSError."""
+    try:
+        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, byte, 1, 0))
+    except OSError as error:
+        if error.errno not in (errno.EAGAIN, errno.EACCES):
+            raise
+        return False
+    return True
+
+
+def is_locked(fd: int, byte: int, count: int = 1) -> bool:
+    """Return whether another open file description has locked any of these bytes. A count of 0 has no end.
+
+    Raises OSError, or LogClosed if the descriptor is -1.
+    """
+    if fd < 0:
+        raise LogClosed("the log is closed")
+    found = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, count, 0))
+    return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)
