@@ -3,6 +3,8 @@
 S1  Every attempt of a proposal has the same client id and sequence number, so the group applies at most one of them
     (consensus/replica/request_table.pyx). Therefore any failure of an attempt may be retried, on any member.
 S2  `Timeout.maybe_applied` is false only if each attempt is known not to have been applied.
+S3  A query is not begun elsewhere while its member shows that it is alive and has a leader. Otherwise it is, but the
+    earlier attempts go on, because a query may block its member. The first result counts.
 """
 from __future__ import annotations
 
@@ -24,6 +26,7 @@ from consensus.transport.client_wire import (
     result_of,
 )
 from consensus.transport.peers import default_options
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.errors import (
@@ -63,6 +66,7 @@ class _Attempts:
     cause = "no member was tried"
     # By address, the servers that lack the group or refuse the connection. Waiting does not help with those.
     obstacles: Mapping[str, RpcError] = {}
+    queries: dict[str, asyncio.Task[Reply]] | None = None       # by address, those in flight (S3)
 
     def __init__(self, timeout: float | None, now: float) -> None:
         self.timeout, self.deadline = timeout, math.inf if timeout is None else now + timeout
@@ -78,6 +82,7 @@ class Session:
         self._refreshing: asyncio.Future[None] | None = None
         self._addresses = list(peers.values())      # and those of leaders that the list lacks
         self._leader = self._addresses[0]
+        self._failed_at: dict[str, float] = {}      # by address, until its member responds
         self._channels: dict[str, Channel] = {}
         self._client_id = os.urandom(16)
         self._next_sequence = self._first_incomplete = 0
@@ -109,7 +114,13 @@ class Session:
 
     async def query(self, payload: bytes, timeout: float | None, member: str | None) -> Any:
         first = None if member is None else self._peers[member]
-        return result_of(await self._call(self._methods.query, payload, _Attempts(timeout, self._loop.time()), first))
+        attempts = _Attempts(timeout, self._loop.time())
+        attempts.queries = {}
+        try:
+            return result_of(await self._call(self._methods.query, payload, attempts, first))
+        finally:
+            for query in attempts.queries.values():
+                _abandon(query)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -128,18 +139,24 @@ class Session:
             channel = self._channels.get(address) or self._open_channel(address)
             timeout_s = left_s if left_s < attempts.attempt_s else attempts.attempt_s
             try:
-                # Channel.call() does the same in two more coroutines, so it serves only to wait for room.
-                replying: asyncio.Future[Reply] = self._loop.create_future()
-                try:
-                    call = channel.start_call(method, message, partial(_settle, replying), timeout_s=timeout_s)
-                except RpcBackpressure:
-                    reply = await channel.call(method, message, timeout_s=timeout_s)
+                if attempts.queries is not None:
+                    if address not in attempts.queries:
+                        attempts.queries[address] = self._loop.create_task(
+                            channel.call(method, message, timeout_s=None if left_s == math.inf else left_s))
+                    reply = await self._reply_to_query(address, attempts.queries, timeout_s)
                 else:
+                    # Channel.call() does the same in two more coroutines, so it serves only to wait for room.
+                    replying: asyncio.Future[Reply] = self._loop.create_future()
                     try:
-                        reply = await replying
-                    except asyncio.CancelledError:
-                        call.cancel()
-                        raise
+                        call = channel.start_call(method, message, partial(_settle, replying), timeout_s=timeout_s)
+                    except RpcBackpressure:
+                        reply = await channel.call(method, message, timeout_s=timeout_s)
+                    else:
+                        try:
+                            reply = await replying
+                        except asyncio.CancelledError:
+                            call.cancel()
+                            raise
                 index, outcome = decode_response(reply.message)
                 if index > self._known_index:
                     self._known_index = index
@@ -152,6 +169,37 @@ class Session:
                 await asyncio.sleep(min(backoff_s(_PAUSE_S, attempts.count - 2, _PAUSE_S_MAX), left_s))
         raise Timeout(f"the group did not complete the request within {attempts.timeout:g} s; {attempts.cause}",
                       maybe_applied=attempts.maybe_applied)
+
+    async def _reply_to_query(self, address: str, queries: dict[str, asyncio.Task[Reply]], silent_s: float) -> Reply:
+        """Wait for any of the queries, until the member at `address` fails or is silent for `silent_s` (S3)."""
+        probe: asyncio.Task[bool] | None = None
+        try:
+            while True:
+                waited: list[asyncio.Task[Any]] = [*queries.values(), *([probe] if probe else [])]
+                done, _ = await asyncio.wait(waited, timeout=None if probe else silent_s / 2,
+                                             return_when=asyncio.FIRST_COMPLETED)
+                for other, query in list(queries.items()):
+                    if query.done() and (other == address or query.exception() is None):
+                        return queries.pop(other).result()
+                    if query.done():
+                        del queries[other]
+                if not done:
+                    probe = self._loop.create_task(self._has_leader(address, silent_s / 2))
+                elif probe in done:
+                    if not probe.result():
+                        raise CallTimeout(f"the member has shown no leader within {silent_s:.3g} s")
+                    probe = None
+        finally:
+            if probe is not None:
+                _abandon(probe)
+
+    async def _has_leader(self, address: str, timeout_s: float) -> bool:
+        try:
+            channel = self._channels.get(address)       # The session may have been closed.
+            return channel is not None and bool(await channel.call(self._methods.read_index, b"", timeout_s=timeout_s))
+        except RpcError as error:
+            original = error.original if isinstance(error, RemoteError) else None
+            return isinstance(original, NotLeader) and original.leader is not None
 
     async def _failed(self, method: Method, address: str, error: RpcError, attempts: _Attempts) -> None:
         """Prepare the next attempt, or raise if none can succeed."""
@@ -180,14 +228,21 @@ class Session:
     async def _refresh_tls(self) -> None:
         assert self._tls is not None
         if self._refreshing is None or self._refreshing.done():
-            self._refreshing = self._loop.run_in_executor(None, self._tls.refresh)
+            self._refreshing = run_blocking(self._loop, self._tls.refresh)
         await asyncio.shield(self._refreshing)
 
     def _leave(self, address: str, error: Exception | None) -> None:
         """Guess another leader after a failure, unless a concurrent call has already done so."""
+        listed = self._peers.get(error.leader or "") if isinstance(error, NotLeader) else address
+        if listed == address:       # It has failed, or another member has taken the leader's address.
+            self._failed_at[address] = self._loop.time()
+        else:
+            self._failed_at.pop(address, None)
         if address != self._leader:
             return
-        hint = self._peers.get(error.leader or "", error.address) if isinstance(error, NotLeader) else ""
+        # The client's own address of the leader comes first, since that of the members may be in another network.
+        hints = [hint for hint in (listed, error.address) if hint] if isinstance(error, NotLeader) else []
+        hint = min(hints, key=lambda hint: self._failed_at.get(hint, -math.inf), default="")
         if hint and hint not in self._addresses:
             self._addresses.append(hint)
         self._leader = hint or self._addresses[(self._addresses.index(address) + 1) % len(self._addresses)]
@@ -204,6 +259,11 @@ def _settle(replying: asyncio.Future[Reply], outcome: Reply | RpcError) -> None:
         replying.set_result(outcome)
     else:
         replying.set_exception(outcome)
+
+
+def _abandon(task: asyncio.Task[Any]) -> None:
+    if not task.cancel() and not task.cancelled():
+        task.exception()        # Otherwise asyncio would log it.
 
 
 def _may_have_run(error: RpcError) -> bool:

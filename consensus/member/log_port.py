@@ -27,6 +27,7 @@ from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import InternalError, KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
@@ -162,7 +163,7 @@ class ReplicaLog(ReplicaLogBase):
         """Like read(), but from disk and only as far as the log is written: beyond that, the disk may hold operations
         that are about to be replaced. The future may fail with Collected, CorruptionError or DiskError."""
         unwritten = min([p.first for p in self._pending if p.token is not None], default=last + 1)
-        return self._loop.run_in_executor(None, self._fetch, first, min(last, unwritten - 1), max_bytes)
+        return run_blocking(self._loop, self._fetch, first, min(last, unwritten - 1), max_bytes)
 
     def _fetch(self, first: int, last: int, max_bytes: int) -> Slice:
         found = self.log.prepare_batches(first, last, max_bytes, prepare_ops)
@@ -172,7 +173,7 @@ class ReplicaLog(ReplicaLogBase):
 
     def fetch_applicable(self, first: int, last: int) -> Future[list[Applicable]]:
         """Like applicable(), but read about 1 MiB from disk."""
-        return self._loop.run_in_executor(None, self._fetch_applicable, first, last)
+        return run_blocking(self._loop, self._fetch_applicable, first, last)
 
     def _fetch_applicable(self, first: int, last: int) -> list[Applicable]:
         found = []

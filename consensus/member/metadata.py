@@ -21,6 +21,7 @@ from consensus.raft.origin import Origin
 from consensus.transport.configs import config_from, config_to, keep_names
 from consensus.transport.extras import new_origin, origin_of, put_origin
 from consensus.transport.names import Names
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
@@ -151,8 +152,7 @@ class MetadataFile:
     def _try(self, message: pb.ConsensusMetadataPB, durable: Future[None]) -> None:
         """Write the file, and retry while the disk is full (M3)."""
         assert self._loop is not None
-        written = self._loop.run_in_executor(
-            None, lambda: write_consensus_metadata(self.path, message, disk=self._disk))
+        written = run_blocking(self._loop, lambda: write_consensus_metadata(self.path, message, disk=self._disk))
         written.add_done_callback(lambda done: self._tried(message, durable, done))
 
     def _tried(self, message: pb.ConsensusMetadataPB, durable: Future[None], done: Future[None]) -> None:

@@ -36,6 +36,7 @@ from consensus.raft.effects import Effect
 from consensus.raft.fast_path import FastPath
 from consensus.raft.inputs import (
     AdvanceSafeTime,
+    AvoidLeading,
     ChangeConfig,
     CoalescedHeartbeat,
     CopyDone,
@@ -48,6 +49,7 @@ from consensus.raft.inputs import (
     Propose,
     Quiesce,
     ReadBarrier,
+    Removed,
     Retime,
     SendFailed,
     Sent,
@@ -96,6 +98,8 @@ _HANDLERS: Final[dict[type, Callable[[State, Any], None]]] = {
     StepDown: reconfiguration.on_step_down,
     Quiesce: reconfiguration.on_quiesce,
     LimitAppends: reconfiguration.on_limit_appends,
+    AvoidLeading: reconfiguration.on_avoid_leading,
+    Removed: reconfiguration.on_removed,
     AdvanceSafeTime: leader_safe_time.on_advance_safe_time,
     SafeTimeRequest: leader_safe_time.on_safe_time_request,
     Wake: idle_groups.on_wake,

@@ -30,6 +30,9 @@ def on_update_request(s: State, request: UpdateRequest) -> None:
     if _is_of_another_group(s, request):
         _refuse_other_group(s, request)
         return
+    if s.was_removed_with(request.leader_id):
+        _reject(s, request, UpdateError.DIVERGED)
+        return
     error = _contradicts(s, request) if _is_possible(request) else UpdateError.MALFORMED
     if error is not None:
         _reject(s, request, error)

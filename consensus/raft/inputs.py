@@ -154,6 +154,25 @@ class LimitAppends:
 
 
 @value
+class AvoidLeading:
+    """The state machine has stalled: as a leader the replica hands over, and as a follower it is not a successor."""
+
+    on: bool
+
+
+@value
+class Removed:
+    """A peer has committed a config that lacks this replica, and `peers` too. The replica then does not lead, and
+    neither votes for those peers nor follows them, since together they may be a majority of an earlier config.
+
+    That ends when its log has a config with it after `own_index`, or if `own_index` is None.
+    """
+
+    own_index: int | None
+    peers: frozenset[str] = frozenset()
+
+
+@value
 class AdvanceSafeTime:
     """A reader is waiting: make the clock's current reading safe as soon as possible, even across a leader change."""
 
@@ -183,4 +202,4 @@ class Retime:
 
 Input = (Start | Tick | LogDurable | LogCut | Propose | Sent | SendFailed | LeaderLost | CopyDone | ReadBarrier |
          ChangeConfig | UnsafeChangeConfig | FirstStart | Transfer | StepDown | Quiesce | AdvanceSafeTime | Wake |
-         LimitAppends | CoalescedHeartbeat | Retime | Message)
+         LimitAppends | AvoidLeading | Removed | CoalescedHeartbeat | Retime | Message)

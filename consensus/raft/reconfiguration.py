@@ -11,7 +11,16 @@ from dataclasses import replace
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, changed, survivors
 from consensus.raft.effects import Done, Send
 from consensus.raft.group_bootstrap import admit
-from consensus.raft.inputs import ChangeConfig, LimitAppends, Quiesce, StepDown, Transfer, UnsafeChangeConfig
+from consensus.raft.inputs import (
+    AvoidLeading,
+    ChangeConfig,
+    LimitAppends,
+    Quiesce,
+    Removed,
+    StepDown,
+    Transfer,
+    UnsafeChangeConfig,
+)
 from consensus.raft.leadership import Handover, Leadership
 from consensus.raft.messages import Kind, Run, RunElection
 from consensus.raft.progress import Progress, Sending
@@ -140,6 +149,23 @@ def on_limit_appends(s: State, event: LimitAppends) -> None:
     s.allowance_bytes = event.allowance_bytes
     if s.avoids_leading and s.leadership is not None:
         _ask_peers(s, s.leadership)
+
+
+def on_avoid_leading(s: State, event: AvoidLeading) -> None:
+    """This replica still starts elections too: it may be the only one that has all committed operations."""
+    s.is_stalled = event.on
+    if event.on and s.leadership is not None:
+        _ask_peers(s, s.leadership)
+
+
+def on_removed(s: State, event: Removed) -> None:
+    s.removal = None if event.own_index is None else event
+    if not s.is_removed:
+        return
+    if s.leadership is not None:
+        s.advance_term(s.term + 1)
+    elif s.election is not None:
+        s.become_follower()
 
 
 def begin_handover(s: State, lead: Leadership, p: Progress) -> None:

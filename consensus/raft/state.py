@@ -41,6 +41,7 @@ from consensus.raft.effects import (
     Schedule,
     Truncate,
 )
+from consensus.raft.inputs import Removed
 from consensus.raft.messages import Kind, Payload, Run, UpdateRequest, UpdateResponse
 from consensus.raft.origin import OLD_FILES, Origin
 from consensus.raft.refusals import Refusal, UpdateError
@@ -94,6 +95,7 @@ class State:
         "election_at_us",
         "excused",
         "failures",
+        "is_stalled",
         "leader_commit",
         "leader_id",
         "leader_is_ours",
@@ -107,6 +109,7 @@ class State:
         "origin",
         "probe",
         "quiescing",
+        "removal",
         "resting_since_us",
         "role",
         "scheduled_us",
@@ -162,6 +165,8 @@ class State:
         self.resting_since_us: int | None = None  # when the leader declared the group idle (idle_groups.py)
         self.was_asked_to_rest = False            # by the last request, whose connection is still open
         self.quiescing = False
+        self.is_stalled = False                   # by AvoidLeading
+        self.removal: Removed | None = None
         self.allowance_bytes: int | None = None   # what is left of LimitAppends; None: there is no limit
         self.wanted_time = 0                      # a reader here waits, or waited, until this is safe
         # Responses that wait for durability: the index that each needs, and its request's term, seq and RPC.
@@ -180,6 +185,18 @@ class State:
 
     def is_voter(self) -> bool:
         return self.me in self.configs.active.voters
+
+    def was_added_after(self, index: int) -> bool:
+        """Return whether the active config has this replica, and is later than that operation."""
+        return self.configs.active.opid_index > index and self.configs.active.peer(self.me) is not None
+
+    @property
+    def is_removed(self) -> bool:
+        own_index = None if self.removal is None else self.removal.own_index
+        return own_index is not None and not self.was_added_after(own_index)
+
+    def was_removed_with(self, peer: str) -> bool:
+        return self.removal is not None and peer in self.removal.peers and self.is_removed
 
     def is_sure(self) -> bool:
         """Return whether the clock has passed every timestamp bound that this replica may have forgotten (R15)."""
@@ -312,7 +329,7 @@ class State:
     @property
     def avoids_leading(self) -> bool:
         """Whether this replica hands over if it leads, and asks not to be chosen as a successor."""
-        return self.quiescing or self.allowance_bytes is not None
+        return self.quiescing or self.is_stalled or self.allowance_bytes is not None
 
     def reply_update(self, request: UpdateRequest, error: UpdateError | None = None) -> None:
         self.reply_call(request.seq, request.call, error)

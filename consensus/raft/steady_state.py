@@ -12,6 +12,8 @@ def is_steady(s: State) -> bool:
     """Return whether the core has nothing to decide until a timer fires or an unusual message arrives."""
     if s.configs.pending or s.terms.last_term != s.term or s.allowance_bytes is not None:
         return False
+    if s.is_stalled or s.removal is not None:
+        return False
     lead = s.leadership
     if lead is None:
         return _follows_steadily(s)

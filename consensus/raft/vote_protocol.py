@@ -70,7 +70,7 @@ def on_tick(s: State, _: Tick) -> None:
             s.election_at_us = s.now_us + s.election_retry_us
             return
         s.wake(0)
-        if s.quiescing:
+        if s.quiescing or s.is_removed:
             s.become_follower()
             return
         if not s.is_sure():
@@ -98,7 +98,7 @@ def on_leader_lost(s: State, event: LeaderLost) -> None:
 
 def on_run_election(s: State, _: RunElection) -> None:
     """Start a forced election, unless this replica is already the leader (R11) or is not a voter."""
-    if s.quiescing:
+    if s.quiescing or s.is_removed:
         return
     if s.leadership is None and s.standing_role() is Role.FOLLOWER and s.is_sure() and s.origin.admitted:
         start_election(s, Mode.FORCED)
@@ -187,6 +187,9 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
             return
         group_bootstrap.admit(s, request.founders)
     if s.commit_index and s.origin.conflicts_with(request.group_id):    # origin.O4
+        _respond(s, request, VoteDenial.BUSY)
+        return
+    if s.was_removed_with(request.candidate_id):
         _respond(s, request, VoteDenial.BUSY)
         return
     if not request.ignore_live_leader and (s.leadership is not None or s.now_us < s.withhold_until_us):

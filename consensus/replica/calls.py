@@ -34,6 +34,7 @@ from consensus.replica.leadership import Leadership
 from consensus.replica.membership import Membership
 from consensus.replica.removal import RemovalWatch
 from consensus.replica.snapshot_manager import SnapshotManager
+from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life, ReplicaStatus, Transferred
 from kudu_storage.common.opid import OpId
@@ -67,6 +68,7 @@ class ReplicaCalls(ReplicaBase):
     _members: Membership
     _failures: PeerFailures
     _removal: RemovalWatch
+    _stalls: StallWatch
     _read_index_of: Callable[[str, float], Awaitable[int | None]] | None        # None with a user's own transport
     _watchers: Watchers
     _snapshots: SnapshotManager
@@ -406,7 +408,8 @@ class ReplicaCalls(ReplicaBase):
             self.name, self.state, s.role, s.term, self.leader, s.committed_config, s.pending_config, s.last,
             s.durable_index, s.commit_index, self._applier.applied, s.all_replicated_index, self._snapshots.index,
             self._snapshots.first_index, s.failed_elections, peers,
-            None if self.failure is None else str(self.failure), self._failures.all(), self._removal.is_removed)
+            None if self.failure is None else str(self.failure), self._failures.all(), self._removal.is_removed,
+            self._stalls.stalled_s)
 
     def __repr__(self) -> str:
         if self._member is None:

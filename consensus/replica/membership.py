@@ -17,6 +17,7 @@ from consensus.replica.address_book import AddressBook, book_path, open_book, sa
 from consensus.replica.changes import ConfigPlan, checked_changes, plan_of
 from consensus.replica.recovery import Found
 from consensus.replica.trail import TrailFile
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 
@@ -81,7 +82,7 @@ class Membership:
     async def _save_book(self) -> None:
         """Save the address book. A failure is only logged: at worst an operator's outdated address wins."""
         try:
-            await asyncio.get_running_loop().run_in_executor(None, save_book, self._path, self._book, self._disk)
+            await run_blocking(asyncio.get_running_loop(), save_book, self._path, self._book, self._disk)
         except KuduStorageError as error:
             _log.warning("failed to save peer addresses to %s: %s", self._path, error)
 

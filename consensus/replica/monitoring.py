@@ -29,6 +29,8 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[ReplicaStatus], float]], ...]] = 
      lambda s: s.leader is not None),
     ("is_leader", "Whether the replica is the leader.", lambda s: s.role is Role.LEADER and s.leader is not None),
     ("is_removed", "Whether the replica was removed from its group.", lambda s: s.is_removed),
+    ("stalled_seconds", "Time that a committed operation has waited for the state machine, from 10 s on.",
+     lambda s: s.stalled_s),
     ("term", "Current Raft term.", lambda s: s.term),
     ("voters", "Number of voters in the committed Raft config.", lambda s: len(s.config.voters)),
     ("last_index", "Index of the last operation in the log.", lambda s: s.last.index),
@@ -53,7 +55,8 @@ class _Response(NamedTuple):
 def asgi_app(replica: RaftReplica) -> Callable[[Any, Any, Any], Awaitable[None]]:
     """Return an ASGI application that serves the replica's `/status` as JSON, and its `/metrics` for Prometheus.
 
-    `/status` has the HTTP status 503 unless the replica is running and knows a leader, so it suits a readiness probe.
+    `/status` has the HTTP status 503 unless the replica is running, knows a leader and is not stalled, so it suits a
+    readiness probe.
     """
     async def app(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] != "http":
@@ -96,7 +99,7 @@ def _respond(replica: RaftReplica, path: str, get_status: Callable[[], ReplicaSt
         return _Response(HTTPStatus.SERVICE_UNAVAILABLE, _TEXT, f"{error}\n")
     if page == "metrics":
         return _Response(HTTPStatus.OK, _PROMETHEUS_TEXT, "".join(_metric_lines(replica.group, status)))
-    is_ready = status.state == "running" and status.leader is not None
+    is_ready = status.state == "running" and status.leader is not None and not status.stalled_s
     return _Response(HTTPStatus.OK if is_ready else HTTPStatus.SERVICE_UNAVAILABLE, "application/json",
                      json.dumps(dataclasses.asdict(status), default=_json_of))
 

@@ -1,18 +1,37 @@
-"""Finds out that a replica was removed from its group.
+"""Finds out that a replica was removed from its group, and remembers it.
 
 A leader stops sending to a member as soon as it appends the config that removes it, and a member may be down at that
-time. So a replica that has no leader asks its peers for their committed configs. Runs in the replica's event loop.
+time. After an unsafe config change, the removed members may even be a majority of the config that they know. So a
+replica asks its peers for their committed configs: all of them when it starts and while it has no leader, and as a
+leader those that do not follow it. Runs in the replica's event loop.
 """
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
+import os
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from consensus.member.member import Member
+from consensus.member.metadata import make_directory
 from consensus.raft.configuration import Config
+from consensus.raft.inputs import Removed
+from consensus.replica.threads import in_thread
+from kudu_storage.errors import CorruptionError, DiskError
+from kudu_storage.fs import Disk
+from kudu_storage.fs.files.pb_container import replace_file
 
 _log = logging.getLogger(__name__)
+
+
+class _Removal(NamedTuple):
+    """The file's fields: the index of the config that lacks the replica, and those of `Removed`."""
+
+    config_index: int
+    own_index: int
+    peers: list[str]
 
 
 class RemovalWatch:
@@ -23,37 +42,105 @@ class RemovalWatch:
         on_removed: called with a sentence when `is_removed` becomes true.
     """
 
-    def __init__(self, me: str, running: Callable[[], Member | None], on_removed: Callable[[str], None]) -> None:
-        self._me, self._running, self._on_removed = me, running, on_removed
-        self._removed_by: Config | None = None
+    def __init__(self, me: str, path: str, disk: Disk, running: Callable[[], Member | None],
+                 on_removed: Callable[[str], None]) -> None:
+        self._me, self._path, self._disk, self._running, self._on_removed = me, path, disk, running, on_removed
+        self._removal: _Removal | None = None
+        self._stored: _Removal | None = None
 
     @property
     def is_removed(self) -> bool:
         """Whether the newest config that is known lacks this replica."""
         member = self._running()
-        if self._removed_by is not None and member is not None:
-            active = member.raft.state.configs.active
-            if member.leader is not None or active.opid_index > self._removed_by.opid_index:
-                self._removed_by = None     # It was added again.
-        return self._removed_by is not None
+        return self._removal is not None and not (member and member.raft.state.was_added_after(self._removal.own_index))
+
+    def open(self) -> None:
+        """Read what an earlier run has learnt. Blocks, and raises DiskError or CorruptionError."""
+        try:
+            with open(self._path, "rb") as file:
+                found = _Removal(**json.load(file))
+            self._stored = _Removal(int(found.config_index), int(found.own_index), list(map(str, found.peers)))
+            self._removal = self._stored
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            raise DiskError(f"cannot read the record of this replica's removal: {error.strerror}",
+                            path=self._path) from error
+        except (ValueError, TypeError) as error:
+            raise CorruptionError(f"the record of this replica's removal is corrupt: {error}", path=self._path,
+                                  advice="delete this file, so that the replica asks its peers again") from None
+
+    def resume(self, member: Member) -> None:
+        """Pass a known removal to a member that has just started."""
+        if (removal := self._removal) is not None:
+            member.driver.feed(Removed(removal.own_index, frozenset(removal.peers)))
+            if self.is_removed:
+                _log.warning("%s was removed from its group by the Raft config of operation %d; stop this replica, or "
+                             "add it again with change_config()", self._me, removal.config_index)
 
     async def run(self, config_of: Callable[[str], Awaitable[Config | None]], interval_s: float) -> None:
         """Watch until cancelled. `config_of` returns a peer's committed config, or None if it does not tell."""
         while True:
+            if (member := self._running()) is not None:
+                if self._removal is not None and not self.is_removed:
+                    self._forget(member)
+                configs = await asyncio.gather(*map(config_of, self._peers_to_ask(member)))
+                if member is self._running() and (found := [config for config in configs if config is not None]):
+                    self._learn(member, found)
+                await self._store()
             await asyncio.sleep(interval_s)
-            member = self._running()
-            if member is None or member.leader is not None or self.is_removed:
-                continue
-            state = member.raft.state
-            own = state.configs.committed
-            if own.peer(self._me) is None and not state.terms.last_index:
-                continue        # It is waiting to be added.
-            peers = [peer.peer_id for peer in state.configs.active.peers if peer.peer_id != self._me]
-            found = [config for config in await asyncio.gather(*map(config_of, peers)) if config is not None]
-            newest = max([own, *found], key=lambda config: config.opid_index)
-            if newest.peer(self._me) is None and found and member.leader is None:
-                self._removed_by = newest
-                text = (f"{self._me} was removed from its group: the committed Raft config of operation "
-                        f"{newest.opid_index} has the members {', '.join(peer.peer_id for peer in newest.peers)}")
-                _log.warning("%s; stop this replica, or add it again with change_config()", text)
-                self._on_removed(text)
+
+    def _peers_to_ask(self, member: Member) -> list[str]:
+        state = member.raft.state
+        if state.configs.committed.peer(self._me) is None and not state.terms.last_index:
+            return []       # It is waiting to be added.
+        if state.leadership is not None:
+            return [peer for peer, progress in state.leadership.progress.items()
+                    if progress.last_error is not None or progress.match_index < state.commit_index]
+        if member.leader is None or self._removal is not None:
+            return [peer.peer_id for peer in state.configs.active.peers if peer.peer_id != self._me]
+        return []
+
+    def _learn(self, member: Member, found: list[Config]) -> None:
+        state = member.raft.state
+        newest = max([state.configs.committed, *found], key=lambda config: config.opid_index)
+        if self._removal is not None and newest.opid_index <= self._removal.config_index:
+            return
+        if newest.peer(self._me) is not None or state.was_added_after(newest.opid_index):
+            if self._removal is not None:
+                self._forget(member)
+            return
+        was_removed, active = self.is_removed, state.configs.active
+        peers = [peer.peer_id for peer in active.peers if newest.peer(peer.peer_id) is None]
+        self._removal = _Removal(newest.opid_index, active.opid_index, peers)
+        member.driver.feed(Removed(active.opid_index, frozenset(peers)))
+        if not was_removed:
+            text = (f"{self._me} was removed from its group: the committed Raft config of operation "
+                    f"{newest.opid_index} has the members {', '.join(peer.peer_id for peer in newest.peers)}")
+            _log.warning("%s; stop this replica, or add it again with change_config()", text)
+            self._on_removed(text)
+
+    def _forget(self, member: Member) -> None:
+        self._removal = None
+        member.driver.feed(Removed(None))
+
+    async def _store(self) -> None:
+        """After a failure, the next round tries again."""
+        if (removal := self._removal) != self._stored:
+            try:
+                await in_thread(self._write, removal)
+                self._stored = removal
+            except DiskError as error:
+                _log.warning("failed to record whether %s was removed from its group: %s", self._me, error)
+
+    def _write(self, removal: _Removal | None) -> None:
+        if removal is not None:
+            make_directory(os.path.dirname(self._path), self._disk)
+            replace_file(self._path, json.dumps(removal._asdict()).encode(), disk=self._disk, verbatim=True)
+        elif os.path.exists(self._path):
+            self._disk.unlink(self._path)
+            self._disk.sync_dir(os.path.dirname(self._path))
+
+
+def removal_path(directory: str, tablet_id: str) -> str:
+    return os.path.join(directory, "removal", tablet_id)

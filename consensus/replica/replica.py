@@ -45,12 +45,13 @@ from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.membership import Membership
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
-from consensus.replica.removal import RemovalWatch
+from consensus.replica.removal import RemovalWatch, removal_path
 from consensus.replica.request_table import RequestTable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
+from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
 from consensus.replica.threads import in_thread
@@ -65,6 +66,7 @@ from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
+from kudu_storage.background.executors import reserve_executor, run_blocking
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
@@ -182,7 +184,10 @@ class RaftReplica(ReplicaCalls):
                                    self._spawn)
         self._service: ClientService | None = None
         self._read_index_of = None
-        self._removal = RemovalWatch(me, lambda: self._running, self._trail.note)
+        self._removal = RemovalWatch(me, removal_path(self.folder, self.tablet_id), self._disk, lambda: self._running,
+                                     self._trail.note)
+        self._stalls = StallWatch(me, self._trail.note)
+        self._executor: object = None       # held from start() until the files are closed
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
         """The same methods as blocking calls, for other threads."""
 
@@ -205,10 +210,11 @@ class RaftReplica(ReplicaCalls):
         self._loop = asyncio.get_running_loop()
         self._life = Life.STARTING
         self._started = self._loop.create_future()
+        self._executor = reserve_executor(self._loop)
         try:
             await self._start()
         except BaseException as error:
-            self._life = Life.CLOSED
+            self._life, self._executor = Life.CLOSED, None
             # Otherwise the garbage collector has ended this, perhaps in a thread that holds the lock of all executors.
             if not self._loop.is_closed():
                 self._trail.note(f"{self.name} failed to start: {error}")
@@ -220,7 +226,7 @@ class RaftReplica(ReplicaCalls):
         self._transport = self._given_transport or _krpc(self.name, self._peers, self.tablet_id, self, self._tls)
         for name in self._peers:
             self._transport.names.add(name)
-        opening = self._loop.run_in_executor(None, self._open)
+        opening = run_blocking(self._loop, self._open)
         try:
             found = await asyncio.shield(opening)
             self._require_starting()
@@ -268,9 +274,10 @@ class RaftReplica(ReplicaCalls):
         """Close the files that an interrupted start has opened or is still opening."""
         await asyncio.wait([opening])
         if opening.exception() is None:
-            await self._loop.run_in_executor(None, opening.result().log.close)
+            await run_blocking(self._loop, opening.result().log.close)
 
     def _open(self) -> Found:
+        self._removal.open()
         found = open_replica(self.folder, self.name, self.tablet_id, self._first, self._transport.names, self._disk,
                              self._open_log, self._key_provider)
         self._members.open(found)
@@ -327,6 +334,8 @@ class RaftReplica(ReplicaCalls):
                          + f", last operation {state.terms.last}, commit index {state.commit_index}")
         self._config_changed(state.configs.active)
         member.start()
+        self._removal.resume(member)
+        self._spawn(self._stalls.run(member, self._applier, lambda: self._running is member))
 
     def _received(self, sender: str, message: Any, call: object) -> None:
         """ports.Deliver. Messages that arrive while a snapshot is being installed are dropped."""
@@ -389,12 +398,12 @@ class RaftReplica(ReplicaCalls):
         if self._member is not None:
             self._member.port.close()
         try:
-            await asyncio.get_running_loop().run_in_executor(None, self._log.close)
+            await run_blocking(asyncio.get_running_loop(), self._log.close)
         except KuduStorageError:
             if not quietly:
                 raise
         finally:
-            self._life = Life.CLOSED
+            self._life, self._executor = Life.CLOSED, None
 
     def _end(self, why: str) -> None:
         """Stop the member, and fail all waiting callers."""
@@ -552,7 +561,7 @@ class RaftReplica(ReplicaCalls):
     async def _reopened(self, snapshot: StateSnapshot, config: Config) -> Found:
         while True:
             try:
-                return await self._loop.run_in_executor(None, self._replace_files, snapshot, config)
+                return await run_blocking(self._loop, self._replace_files, snapshot, config)
             except OSError as error:
                 if error.errno not in (errno.ENOSPC, errno.EDQUOT) or self._life is not Life.COPYING:
                     raise

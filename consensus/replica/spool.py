@@ -12,6 +12,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import FileCipher
@@ -65,4 +66,4 @@ class SpoolFile:
 
 
 async def _in_executor(function: Any) -> Any:
-    return await asyncio.get_running_loop().run_in_executor(None, function)
+    return await run_blocking(asyncio.get_running_loop(), function)

@@ -29,7 +29,8 @@ class ReplicaStatus:
     `state` is "starting", "replaying" (operations committed earlier are being applied), "running", "copying" (the
     leader's snapshot is replacing the log), "failed" or "closed". `leader` is None if no leader was heard from for an
     election timeout. `failures` has the last failure of each peer, on followers too. `is_removed` says that a peer has
-    committed a config without this replica.
+    committed a config without this replica. `stalled_s` is 0 unless a committed operation has waited for the state
+    machine for 10 s or more. A stalled leader hands the leadership over.
     """
 
     name: str
@@ -51,6 +52,7 @@ class ReplicaStatus:
     failure: str | None
     failures: tuple[PeerFailure, ...] = ()
     is_removed: bool = False
+    stalled_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Runs blocking work in the event loop's executor, so that it never outlives its caller."""
+"""Runs blocking work in the replicas' executor, so that it never outlives its caller."""
 from __future__ import annotations
 
 import asyncio
@@ -6,12 +6,14 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from kudu_storage.background.executors import run_blocking
+
 _T = TypeVar("_T")
 
 
 async def in_thread(function: Callable[..., _T], *arguments: Any) -> _T:
     """Return the function's result. A cancellation takes effect only once the function has ended."""
-    running = asyncio.get_running_loop().run_in_executor(None, _call, function, arguments)
+    running: asyncio.Future[_T] = run_blocking(asyncio.get_running_loop(), _call, function, arguments)
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:

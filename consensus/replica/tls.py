@@ -4,7 +4,8 @@ M1  Every connection is encrypted, also on the loopback, and both sides show a c
 M2  A certificate belongs to a member only if one of its names matches `members`. A caller accepts only such a server,
     and only such a caller may use more than the clients' service (access.py). The rule does not depend on the Raft
     config, because a follower that lags must accept a leader which it does not know yet.
-M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use.
+M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use. So does a member's
+    certificate that its CA file does not verify, if the earlier one is verified and has not expired.
 """
 from __future__ import annotations
 
@@ -20,15 +21,16 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from consensus.transport.peers import default_options
+from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
-from kudu_storage.rpc.negotiation.certificates import certificates_of, names_of, validity_of
+from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
+from kudu_storage.rpc.negotiation.tls import try_handshake
 from kudu_storage.rpc.options import ServerOptions
 
 MEMBER: Final = "member"
-_WARNING_S_MAX: Final = 30 * 86400
 _log = logging.getLogger(__name__)
 
 
@@ -68,7 +70,7 @@ class Tls:
                                           require_authentication=True, encryption_policy=EncryptionPolicy.REQUIRED)
         self.server_options = ServerOptions(terms=self._terms)
         self._locks: dict[int, threading.Lock] = {}     # by process, because a fork may copy one that is held
-        self._is_members = False
+        self._is_members = self._is_verified = False
         self._warning = ""      # that was logged last
         self._use(self._read())
 
@@ -89,7 +91,7 @@ class Tls:
                 warning = f"the earlier TLS files stay in use: {error}. "
             if time.time() >= self._warn_at:
                 verb = "expires" if time.time() < self._expires_at else "has expired"
-                warning += f"the certificate {self._paths[0]} {verb} at {_date(self._expires_at)}; replace its files"
+                warning += f"{self._expiring} {verb} at {_date(self._expires_at)}; replace its files"
             if warning and warning != self._warning:
                 _log.warning("%s", warning.removesuffix(". "))
             self._warning = warning
@@ -118,10 +120,30 @@ class Tls:
         serving = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
         calling = self._context(ssl.PROTOCOL_TLS_CLIENT, trusted)
         serving.num_tickets = 0
+        self._verify(trusted)
         self._terms.tls = ServerTls(chain[0], serving, is_signed=True, mutual_context=serving)
         self._credentials.set_mutual(calling, self._check_server)
-        self._contents, self._certificate, self._expires_at = contents, chain[0], expires_at
-        self._warn_at = expires_at - min(_WARNING_S_MAX, (expires_at - time.time()) / 4)
+        self._contents, self._certificate = contents, chain[0]
+        first = min(map(validity_of, [*chain, *issuers_of(chain, trusted)]), key=lambda one: one.expires_at)
+        self._expiring = (f"the certificate {self._paths[0]}" if first.expires_at == expires_at
+                          else f"the certificate of a CA in {self._paths[2]}")
+        self._expires_at: int = first.expires_at
+        self._warn_at = first.expires_at - min(WARNING_S, (first.expires_at - first.starts_at) / 4)
+
+    def _verify(self, trusted: tuple[bytes, ...]) -> None:
+        """Check the certificate as a peer with the same CA file would (M3). A client may have a CA of its own."""
+        context = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
+        context.verify_mode = ssl.CERT_NONE
+        try:
+            try_handshake(context, trusted)
+        except ssl.SSLError as error:
+            if self._is_members and self._is_verified and time.time() < self._expires_at:
+                raise InvalidArgument(f"no peer with the CAs in {self._paths[2]} would accept this certificate: "
+                                      f"{getattr(error, 'verify_message', error)}", path=self._paths[0],
+                                      advice="a certificate of one of them, followed by its intermediate CAs") from None
+            self._is_verified = False
+        else:
+            self._is_verified = True
 
     def _context(self, protocol: ssl._SSLMethod, trusted: tuple[bytes, ...]) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)

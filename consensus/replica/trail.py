@@ -118,7 +118,7 @@ class TrailFile:
 
 @functools.cache
 def _threads(process: int) -> ThreadPoolExecutor:
-    """Return the threads that write trails, apart from the loop's executor so that votes do not queue behind them. The
+    """Return the threads that write trails, apart from other executors so that votes do not queue behind them. The
     pid is the cache key because a forked process has none of its parent's threads."""
     return ThreadPoolExecutor(2, f"trails of {process}")
 

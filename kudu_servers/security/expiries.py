@@ -12,7 +12,7 @@ from typing import Final
 from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
-from kudu_storage.rpc.negotiation.certificates import Validity, validity_of
+from kudu_storage.rpc.negotiation.certificates import validity_of
 
 CLUSTER_CA: Final = "ipki_ca"
 _REPEAT_S: Final = 86_400
@@ -58,16 +58,3 @@ class Expiries:
                 self._logged[source] = now, has_expired
                 _log.log(logging.ERROR if has_expired and certificate.is_required else logging.WARNING, "%s%s", warning,
                          "" if certificate.is_cluster_ca else "; try: replace the file")
-
-
-def issuers_of(chain: Sequence[bytes], authorities: Sequence[bytes]) -> list[bytes]:
-    """Return the CAs on which a chain depends. A bundle may also hold unrelated ones, and older copies of these."""
-    latest: dict[bytes, tuple[Validity, bytes]] = {}
-    for validity, der in sorted(((validity_of(der), der) for der in authorities), key=lambda one: one[0].expires_at):
-        latest[validity.subject] = validity, der
-    found, wanted = [], [validity_of(der).issuer for der in chain]
-    while wanted:
-        if (issuer := latest.pop(wanted.pop(), None)) is not None:
-            found.append(issuer[1])
-            wanted.append(issuer[0].issuer)
-    return found

@@ -18,13 +18,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from consensus.transport.extras import cluster_ca_of, put_cluster_ca
-from kudu_servers.security.expiries import CLUSTER_CA, Expiries, issuers_of
+from kudu_servers.security.expiries import CLUSTER_CA, Expiries
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
+from kudu_storage.rpc.negotiation.certificates import issuers_of
 from kudu_storage.rpc.options import ConnectionOptions, this_user
 
 if TYPE_CHECKING:

@@ -26,6 +26,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
 from kudu_storage.rpc.blocking_work import run_aside
@@ -444,8 +445,8 @@ class Server:
 
     async def start(self, host: str = "127.0.0.1", port: int = 0) -> tuple[str, int]:
         """Listen on every address of `host`, and return the first. With port 0, the kernel chooses a port."""
-        for family, kind, protocol, _, address in await self._loop.getaddrinfo(
-                host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE):
+        for family, kind, protocol, _, address in await run_blocking(
+                self._loop, socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE):
             try:
                 self._listen(socket.socket(family, kind, protocol), address)
             except OSError as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 import binascii
 import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -78,6 +78,19 @@ def validity_of(certificate: bytes) -> Validity:
     at, not_before = _time(period, 0)
     _, not_after = _time(period, at)
     return Validity(issuer, subject, not_after, not_before)
+
+
+def issuers_of(chain: Sequence[bytes], authorities: Sequence[bytes]) -> list[bytes]:
+    """Return the CAs on which a chain depends. A bundle may also hold unrelated ones, and older copies of these."""
+    latest: dict[bytes, tuple[Validity, bytes]] = {}
+    for validity, der in sorted(((validity_of(der), der) for der in authorities), key=lambda one: one[0].expires_at):
+        latest[validity.subject] = validity, der
+    found, wanted = [], [validity_of(der).issuer for der in chain]
+    while wanted:
+        if (issuer := latest.pop(wanted.pop(), None)) is not None:
+            found.append(issuer[1])
+            wanted.append(issuer[0].issuer)
+    return found
 
 
 def names_of(certificate: bytes) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from support.waiting import in_loop, until
 import consensus
 from consensus import NotLeader, ReplicaClosed, ResultUnavailable, Timeout
 from consensus.replica import request_table
+from consensus.replica.client_service import ClientService
 from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, methods_of
 from kudu_storage.errors import InvalidArgument, NotFound, RequestRefused, Unsupported, WrongType
 from kudu_storage.rpc import Channel
@@ -334,3 +335,50 @@ async def test_greenlets_share_a_client(tmp_path):
         done = await asyncio.to_thread(subprocess.run, [sys.executable, "-c", GREENLETS, group.peers["a"]],
                                        capture_output=True, text=True, timeout=120)
     assert (done.stdout, done.stderr) == ("[1, 2, 3, 4]\n", "")
+
+
+class Reporting(Register):
+    """Its query takes five seconds."""
+
+    query_count = 0
+
+    async def query(self, payload):
+        self.query_count += 1
+        await asyncio.sleep(5)
+        return "totals"
+
+
+@simulated
+@pytest.mark.parametrize("on_leader", [True, False])
+@in_loop
+async def test_a_slow_query_runs_once(tmp_path, on_leader):
+    async with Served(tmp_path, machine=Reporting) as group, consensus.connect(group.peers) as client:
+        await client.apropose(b"x")
+        member = next(name for name, replica in group.replicas.items() if replica.is_leader == on_leader)
+        assert await client.aquery(member=member) == "totals"
+        assert sum(replica.machine.query_count for replica in group.replicas.values()) == 1
+
+
+@simulated
+@in_loop
+async def test_the_result_of_a_query_counts_although_its_member_has_seemed_dead(tmp_path, monkeypatch):
+    async def never_respond(*_):
+        await asyncio.Future()
+
+    monkeypatch.setattr(ClientService, "_read_index", never_respond)
+    async with Served(tmp_path, "a", machine=Reporting) as group, consensus.connect(group.peers) as client:
+        assert await client.aquery(timeout=6) == "totals"
+        assert group.replicas["a"].machine.query_count == 1
+
+
+@simulated
+@pytest.mark.parametrize("now_there", ["nothing", "a follower"])
+@in_loop
+async def test_a_client_follows_the_members_hint_to_a_leader_that_has_moved(tmp_path, now_there):
+    async with Served(tmp_path) as group:
+        leader = await group.leader()
+        follower = next(address for name, address in group.peers.items() if name != leader.name)
+        stale = free_addresses("x")["x"] if now_there == "nothing" else follower
+        listed = {"another": follower} if now_there == "nothing" else {}
+        async with consensus.connect({leader.name: stale, **listed}) as client:
+            assert await client.apropose(b"x") == 1

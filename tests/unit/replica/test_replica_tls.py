@@ -125,6 +125,8 @@ async def test_certificates_and_the_ca_are_renewed_without_a_restart(tmp_path, m
         await until(lambda: "the earlier TLS files stay in use" in caplog.text)
         files_of(tmp_path / "db-a.tls", "app")
         await until(lambda: "not a member's certificate" in caplog.text)
+        files_of(tmp_path / "db-a.tls", "db-a", OTHER_CA)
+        await until(lambda: "would accept this certificate: unable to get local issuer" in caplog.text)
         async with consensus.connect(group.peers, tls=tls) as client:
             assert await client.apropose(b"x") == 1
         files_of(tmp_path / "db-a.tls", "db-a", OTHER_CA, [OTHER_CA])
@@ -145,6 +147,14 @@ async def test_an_expiry_is_announced_and_then_named(tmp_path, caplog):
     async with Secured(tmp_path, "a") as group, consensus.connect(group.peers, tls=tls) as client:
         with pytest.raises(AuthenticationRefused, match="certificate has expired"):
             await client.apropose(b"x")
+
+
+def test_the_expiry_of_the_ca_is_announced_but_not_that_of_an_unrelated_one(tmp_path, caplog):
+    expiring = dated("expiring ca", int(time.time()) + 86_400)
+    tls_of(tmp_path, "db-a", trusted=[CA, expiring]).refresh()
+    assert not caplog.records
+    tls_of(tmp_path, "db-a", issuer=expiring, trusted=[CA, expiring]).refresh()
+    assert "the certificate of a CA in " in caplog.text
 
 
 def test_arguments_that_cannot_take_effect_are_refused(tmp_path):

@@ -6,10 +6,9 @@ from contextlib import suppress
 import pytest
 from support.rpc.dated_certificates import dated
 
-from kudu_servers.security.expiries import issuers_of
 from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.errors import BadFrame
-from kudu_storage.rpc.negotiation.certificates import validity_of
+from kudu_storage.rpc.negotiation.certificates import issuers_of, validity_of
 
 
 @pytest.mark.parametrize("expires_at", [946_684_799, 2_524_607_999, 2_524_608_000, 253_402_300_799],
