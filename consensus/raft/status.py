@@ -49,6 +49,7 @@ class Status:
     peers: tuple[PeerStatus, ...]
     quiescing: bool = False
     leader_commit_index: int = 0        # the highest that a leader has reported
+    group_id: int = 0
 
 
 def status(s: State) -> Status:
@@ -61,4 +62,4 @@ def status(s: State) -> Status:
     return Status(s.role, s.term, s.leader_id, s.voted_for, s.configs.committed,
                   s.configs.active if s.configs.pending else None, s.terms.last, s.durability.index, s.commit_index,
                   0 if lead is None else all_replicated_index(s), s.times.safe, s.failures, peers, s.quiescing,
-                  s.leader_commit)
+                  s.leader_commit, s.origin.group_id)

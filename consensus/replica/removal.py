@@ -18,6 +18,7 @@ from consensus.member.member import Member
 from consensus.member.metadata import make_directory
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import Removed
+from consensus.raft.origin import Origin
 from consensus.replica.threads import in_thread
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
@@ -78,13 +79,14 @@ class RemovalWatch:
                 _log.warning("%s was removed from its group by the Raft config of operation %d; stop this replica, or "
                              "add it again with change_config()", self._me, removal.config_index)
 
-    async def run(self, config_of: Callable[[str], Awaitable[Config | None]], interval_s: float) -> None:
+    async def run(self, config_of: Callable[[str, Origin], Awaitable[Config | None]], interval_s: float) -> None:
         """Watch until cancelled. `config_of` returns a peer's committed config, or None if it does not tell."""
         while True:
             if (member := self._running()) is not None:
                 if self._removal is not None and not self.is_removed:
                     self._forget(member)
-                configs = await asyncio.gather(*map(config_of, self._peers_to_ask(member)))
+                origin = member.raft.state.origin
+                configs = await asyncio.gather(*[config_of(peer, origin) for peer in self._peers_to_ask(member)])
                 if member is self._running() and (found := [config for config in configs if config is not None]):
                     self._learn(member, found)
                 await self._store()

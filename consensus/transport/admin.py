@@ -20,6 +20,7 @@ from consensus.transport.codes import (
     set_error,
 )
 from consensus.transport.configs import change_from, state_to
+from consensus.transport.extras import encode_field
 from consensus.transport.names import Names
 from consensus.transport.ports import CopyRequest, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route
@@ -168,4 +169,6 @@ def get_consensus_state(request: pb.GetConsensusStateRequestPB, response: pb.Get
         if status is not None:
             added = response.tablets.add(tablet_id=tablet_id)
             state_to(status, names, added.cstate, health=health)
+            if status.group_id:
+                added.MergeFromString(encode_field("group_id", status.group_id))
     response.replica_management_info.replacement_scheme = _PREPARE_REPLACEMENT_BEFORE_EVICTION

@@ -39,10 +39,12 @@ from consensus.raft.messages import (
     VoteRequest,
     VoteResponse,
 )
+from consensus.raft.origin import Origin
 from consensus.raft.timing import Timing
 from consensus.transport import wire
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.configs import config_from
+from consensus.transport.extras import GROUP_ID_FIELD
 from consensus.transport.failure_messages import why_failed, why_not_copied
 from consensus.transport.fast_path_wire import FastPathWire, IncomingCall
 from consensus.transport.heartbeats import Heartbeats
@@ -52,6 +54,7 @@ from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import Driven, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
+from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.protos import pb
@@ -280,14 +283,15 @@ class KrpcTransport:
             if not self._call(peer, _START_COPY, request, partial(self._asked, peer), self._options.update_timeout_s):
                 self._asked_to_copy.add(peer)
 
-    async def committed_config_of(self, peer: str) -> Config | None:
-        """Ask a peer for its committed config. Returns None if it does not respond with one."""
+    async def committed_config_of(self, peer: str, origin: Origin) -> Config | None:
+        """Ask a peer for its committed config. Returns None if it tells none, or is of another group (origin.O4)."""
         request = pb.GetConsensusStateRequestPB(dest_uuid=self.names.wire(peer), tablet_ids=[self.tablet_id.encode()])
         reply = await self.ask(peer, _GET_STATE, request.SerializeToString(), self._options.vote_timeout_s)
         if reply is not None:
             with suppress(BadFrame):
                 for tablet in wire.parse(pb.GetConsensusStateResponsePB, reply.message).tablets:
-                    return config_from(tablet.cstate.committed_config, self.names)
+                    if not origin.conflicts_with(fixed64_field(tablet.SerializeToString(), GROUP_ID_FIELD)):
+                        return config_from(tablet.cstate.committed_config, self.names)
         return None
 
     async def ask(self, peer: str, method: Method, payload: Payload, timeout_s: float) -> Reply | None:

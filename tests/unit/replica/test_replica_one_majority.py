@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -21,7 +22,6 @@ SEVERAL_ELECTIONS_S = 10 * TIMING.election_timeout_us / 1e6
 
 async def leader_named(group, name):
     while (leader := await group.leader()).name != name:
-        await group.level()
         await leader.transfer_leadership(name)
     return leader
 
@@ -112,6 +112,26 @@ async def test_a_removed_member_can_be_forced_to_lead_if_the_survivor_is_lost_to
         await last.unsafe_change_config(["b"])
         assert await (await group.leader()).propose(b"again") == 2
         assert not last.status().is_removed
+
+
+@in_loop
+async def test_a_directory_of_an_earlier_group_removes_no_member_of_a_new_one(tmp_path):
+    async with Group(tmp_path, wire=True) as group:
+        await force_out_all_but_a(group)
+        await group.stop("a")
+        (tmp_path / "a").rename(tmp_path / "old")
+        for name in "bc":
+            shutil.rmtree(tmp_path / name)
+        await asyncio.gather(*map(group.start, "abc"))
+        leader = await leader_named(group, "b")
+        await group.level()
+        await group.stop("a")
+        shutil.rmtree(tmp_path / "a")
+        (tmp_path / "old").rename(tmp_path / "a")
+        await group.start("a")
+        await leader.propose(b"new")
+        await asyncio.sleep(SEVERAL_ELECTIONS_S)
+        assert leader.is_leader and not leader.status().is_removed
 
 
 @pytest.mark.parametrize("text", ["", "[]", json.dumps({"config_index": "x", "own_index": 1, "peers": []})])
