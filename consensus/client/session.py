@@ -26,7 +26,6 @@ from consensus.transport.client_wire import (
     result_of,
 )
 from consensus.transport.peers import default_options
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.errors import (
@@ -44,6 +43,7 @@ from kudu_storage.errors import (
     RpcError,
     Timeout,
 )
+from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method

@@ -27,9 +27,9 @@ from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import InternalError, KuduStorageError
 from kudu_storage.protos import pb
+from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
 

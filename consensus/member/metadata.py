@@ -21,12 +21,12 @@ from consensus.raft.origin import Origin
 from consensus.transport.configs import config_from, config_to, keep_names
 from consensus.transport.extras import new_origin, origin_of, put_origin
 from consensus.transport.names import Names
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.protos import pb
+from kudu_storage.rpc.blocking_work import run_blocking
 
 _log = logging.getLogger(logger_name(__name__))
 RETRY_S: Final = 0.5

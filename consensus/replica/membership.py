@@ -17,9 +17,9 @@ from consensus.replica.address_book import AddressBook, book_path, open_book, sa
 from consensus.replica.changes import ConfigPlan, checked_changes, plan_of
 from consensus.replica.recovery import Found
 from consensus.replica.trail import TrailFile
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
+from kudu_storage.rpc.blocking_work import run_blocking
 
 _log = logging.getLogger(__name__)
 

@@ -66,7 +66,6 @@ from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
-from kudu_storage.background.executors import reserve_executor, run_blocking
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
@@ -74,6 +73,7 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, ReplicaClosed
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.protos import pb
+from kudu_storage.rpc.blocking_work import reserve_executor, run_blocking
 from kudu_storage.wal.log import Log
 
 _log = logging.getLogger(__name__)

@@ -20,10 +20,10 @@ from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
 from consensus.replica.threads import in_thread
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
+from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
 

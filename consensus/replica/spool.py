@@ -12,10 +12,10 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import FileCipher
+from kudu_storage.rpc.blocking_work import run_blocking
 
 
 class SpoolFile:

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from kudu_storage.background.executors import run_blocking
+from kudu_storage.rpc.blocking_work import run_blocking
 
 _T = TypeVar("_T")
 

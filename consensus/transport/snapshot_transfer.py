@@ -24,9 +24,9 @@ from weakref import WeakKeyDictionary
 from consensus.transport.krpc import Endpoint, KrpcTransport
 from consensus.transport.ports import ReplicaAdmin
 from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, FrameTooLarge, RpcError
+from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import CallRefused, Request, Service

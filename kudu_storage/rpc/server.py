@@ -26,10 +26,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage.background.executors import run_blocking
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
-from kudu_storage.rpc.blocking_work import run_aside
+from kudu_storage.rpc.blocking_work import run_aside, run_blocking
 from kudu_storage.rpc.core.codes import RpcCode, extensions_for
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.core.inbound_call import Serving
