@@ -25,6 +25,7 @@ from kudu_storage.fs import Disk
 from kudu_storage.fs.files.pb_container import replace_file
 
 _log = logging.getLogger(__name__)
+_ConfigOf = Callable[[str, Origin], Awaitable[Config | None]]
 
 
 class _Removal(NamedTuple):
@@ -79,18 +80,29 @@ class RemovalWatch:
                 _log.warning("%s was removed from its group by the Raft config of operation %d; stop this replica, or "
                              "add it again with change_config()", self._me, removal.config_index)
 
-    async def run(self, config_of: Callable[[str, Origin], Awaitable[Config | None]], interval_s: float) -> None:
+    async def run(self, config_of: _ConfigOf, interval_s: float) -> None:
         """Watch until cancelled. `config_of` returns a peer's committed config, or None if it does not tell."""
         while True:
             if (member := self._running()) is not None:
                 if self._removal is not None and not self.is_removed:
                     self._forget(member)
-                origin = member.raft.state.origin
-                configs = await asyncio.gather(*[config_of(peer, origin) for peer in self._peers_to_ask(member)])
-                if member is self._running() and (found := [config for config in configs if config is not None]):
-                    self._learn(member, found)
+                await self._ask_peers(member, config_of)
                 await self._store()
             await asyncio.sleep(interval_s)
+
+    async def _ask_peers(self, member: Member, config_of: _ConfigOf) -> None:
+        found: list[Config] = []
+
+        async def ask(peer: str) -> None:
+            if (config := await config_of(peer, member.raft.state.origin)) is not None:
+                found.append(config)
+                # A voter cannot wait for silent peers, because an election may be over by then.
+                if member is self._running() and member.raft.state.is_voter() and self._removal is None:
+                    self._learn(member, found)
+
+        await asyncio.gather(*map(ask, self._peers_to_ask(member)))
+        if member is self._running() and found:
+            self._learn(member, found)
 
     def _peers_to_ask(self, member: Member) -> list[str]:
         state = member.raft.state

@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,6 +15,7 @@ from support.waiting import in_loop, until
 import consensus
 from consensus import NotLeader, Timeout
 from consensus.replica import stalls
+from consensus.transport.addresses import split_address
 from kudu_storage.errors import CorruptionError
 
 pytestmark = pytest.mark.simulated
@@ -70,6 +72,15 @@ async def test_one_member_that_knows_of_the_removal_neither_elects_nor_follows_t
         await group.stop("a")
         await group.start("c")
         assert await refuses_writes(group, "bc")
+
+
+@in_loop
+async def test_a_silent_peer_does_not_delay_the_news_of_a_removal(tmp_path):
+    async with Group(tmp_path, wire=True) as group:
+        await force_out_all_but_a(group)
+        with socket.create_server(split_address(group.peers["c"])):
+            returned = await group.start("b")
+            await until(lambda: returned.status().is_removed, deadline_s=TIMING.election_timeout_us / 2e6)
 
 
 @in_loop
