@@ -22,8 +22,8 @@ def connect(peers: Mapping[str, str], *, group: str = "default", tls: Tls | None
     """Return a client of a replicated state machine. It opens its connections when it needs them.
 
     Args:
-        peers: The names and addresses of the members, as for `RaftReplica`. A leader that is not among them is found
-            through the others.
+        peers: The names and addresses of the members, as for `RaftReplica`. The client learns of further members
+            while it is in use.
         group: The group's name, as for `RaftReplica`.
         tls: The client's certificates, if the group has mutual TLS.
     """

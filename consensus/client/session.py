@@ -9,6 +9,7 @@ S3  A query is not begun elsewhere while its member shows that it is alive and h
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
 from collections.abc import Mapping
@@ -30,6 +31,7 @@ from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.errors import (
     AuthenticationRefused,
+    BadFrame,
     CallTimeout,
     ConnectionClosed,
     InvalidArgument,
@@ -55,6 +57,7 @@ _ATTEMPT_S_MAX: Final = 30.0
 _PAYLOAD_BYTES_MAX: Final = PENDING_BYTES_MAX - REQUEST_HEADER.size
 _PAUSE_S: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1
+_MEMBERS_INTERVAL_S: Final = 10.0       # A client that is in use asks for the members this often.
 
 
 class _Attempts:
@@ -80,7 +83,8 @@ class Session:
         self._loop = asyncio.get_running_loop()
         self._tls, self._options = tls, default_options() if tls is None else tls.connection_options
         self._refreshing: asyncio.Future[None] | None = None
-        self._addresses = list(peers.values())      # and those of leaders that the list lacks
+        self._addresses = list(peers.values())      # and those of the members that the list lacks
+        self._asks_for_members_at = self._loop.time() + _MEMBERS_INTERVAL_S
         self._leader = self._addresses[0]
         self._failed_at: dict[str, float] = {}      # by address, until its member responds
         self._channels: dict[str, Channel] = {}
@@ -160,6 +164,8 @@ class Session:
                 index, outcome = decode_response(reply.message)
                 if index > self._known_index:
                     self._known_index = index
+                if self._loop.time() >= self._asks_for_members_at:
+                    self._ask_for_members(channel)
                 return outcome
             except RpcError as error:
                 await self._failed(method, address, error, attempts)
@@ -217,7 +223,7 @@ class Session:
             attempts.has_refreshed_tls = True
         elif isinstance(error, AuthenticationRefused | NoSuchMethod):
             obstacles[address] = error
-        if len(obstacles) == len(self._addresses) and not attempts.maybe_applied:
+        if obstacles.keys() >= set(self._addresses) and not attempts.maybe_applied:
             if isinstance(error, AuthenticationRefused):
                 raise error
             if all(isinstance(why, NoSuchMethod) for why in obstacles.values()):
@@ -246,6 +252,20 @@ class Session:
         if hint and hint not in self._addresses:
             self._addresses.append(hint)
         self._leader = hint or self._addresses[(self._addresses.index(address) + 1) % len(self._addresses)]
+
+    def _ask_for_members(self, channel: Channel) -> None:
+        """No call waits for this. It lets a client outlive all members that it was given."""
+        self._asks_for_members_at = self._loop.time() + _MEMBERS_INTERVAL_S
+        with contextlib.suppress(RpcError):
+            channel.start_call(self._methods.members, b"", self._learn_members, timeout_s=_ATTEMPT_S)
+
+    def _learn_members(self, reply: Reply | RpcError) -> None:
+        if isinstance(reply, RpcError):     # A member of release 0.4.0 lacks the method.
+            return
+        with contextlib.suppress(BadFrame):
+            members = result_of(decode_response(reply.message)[1])
+            added = [address for name, address in members.items() if address and name not in self._peers]
+            self._addresses = list(dict.fromkeys([*self._peers.values(), *added, self._leader]))
 
     def _open_channel(self, address: str) -> Channel:
         channel = self._channels[address] = Channel(*split_address(address), self._options)

@@ -26,7 +26,8 @@ class ClientService:
         self._replica, self._transport = replica, transport
         self._loop = asyncio.get_running_loop()
         self._methods = methods_of(transport.tablet_id)
-        self._service = Service(self._methods.service, {"Query": self._query, "ReadIndex": self._read_index},
+        self._service = Service(self._methods.service,
+                                {"Query": self._query, "ReadIndex": self._read_index, "Members": self._members},
                                 together={"Propose": self._propose})
         transport.endpoint.registry.add(self._service)
 
@@ -58,6 +59,12 @@ class ClientService:
 
     async def _read_index(self, request: Request) -> bytes:
         return encode_response(await self._replica.read_barrier(self._left_s(request)))
+
+    async def _members(self, _: Request) -> bytes:
+        replica = self._replica
+        config = replica._require_running().raft.state.configs.active
+        addresses = {peer.peer_id: replica._address_of(peer.peer_id) for peer in config.peers}
+        return encode_response(max(config.opid_index, 0), result_outcome(addresses))
 
     def _left_s(self, call: Request | Requests) -> float | None:
         return None if call.deadline is None else max(call.deadline - self._loop.time(), 0.0)

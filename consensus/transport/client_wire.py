@@ -5,6 +5,7 @@ Each group has a service of its own name. Numbers are little-endian.
     Propose     16 REQUEST_PREFIX | 16 client id | u64 sequence | u64 first incomplete | u64 known index | payload
     Query       payload
     ReadIndex   nothing
+    Members     nothing; its outcome is a dict of their names and addresses (since release 0.5.0)
     response    u64 log index | an outcome: one byte for its kind, and its data
 
 A Propose request is logged as it is, so that every member learns its id with its payload. The errors of a replica, such
@@ -33,11 +34,12 @@ class Methods(NamedTuple):
     propose: Method
     query: Method
     read_index: Method
+    members: Method
 
 
 def methods_of(tablet_id: str) -> Methods:
     service = f"kudu_storage.ReplicaService.{tablet_id}"
-    return Methods(service, *(Method(service, name) for name in ("Propose", "Query", "ReadIndex")))
+    return Methods(service, *(Method(service, name) for name in ("Propose", "Query", "ReadIndex", "Members")))
 
 
 def result_outcome(result: object) -> bytes:

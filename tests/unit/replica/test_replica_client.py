@@ -11,7 +11,7 @@ import pytest
 from support.effort import tries
 from support.replicas.replica_group import Group, Register
 from support.replicas.replica_process import free_addresses
-from support.waiting import in_loop, until
+from support.waiting import in_loop, until, until_result
 
 import consensus
 from consensus import NotLeader, ReplicaClosed, ResultUnavailable, Timeout
@@ -381,4 +381,15 @@ async def test_a_client_follows_the_members_hint_to_a_leader_that_has_moved(tmp_
         stale = free_addresses("x")["x"] if now_there == "nothing" else follower
         listed = {"another": follower} if now_there == "nothing" else {}
         async with consensus.connect({leader.name: stale, **listed}) as client:
+            assert await client.apropose(b"x") == 1
+
+
+@simulated
+@in_loop
+async def test_a_client_outlives_the_members_that_it_was_given(tmp_path):
+    async with Served(tmp_path) as group:
+        first = (await group.leader()).name
+        async with consensus.connect({first: group.peers[first]}) as client:
+            await until_result(client.aquery, lambda _: len(client._session()._addresses) == 3)
+            await group.stop(first)
             assert await client.apropose(b"x") == 1
