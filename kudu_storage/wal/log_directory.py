@@ -64,9 +64,9 @@ def ensure_directory(directory: str, create: bool, disk: Disk) -> None:
     """Durably create the directory if it is missing. Raises NotFound (without `create`), InvalidArgument (a file),
     DiskError.
     """
-    if os.path.isdir(directory):
-        return
-    if os.path.exists(directory):
+    if os.path.exists(directory):       # Another process may create it between any two checks.
+        if os.path.isdir(directory):
+            return
         raise InvalidArgument("the path is a file, but a log is a directory", path=directory)
     if not create:
         raise NotFound("the directory does not exist", path=directory, advice="create=True to create it")

@@ -1,8 +1,10 @@
 """What hosts and deployments do to shared directories: pools, cleaners, releases, access lists, gevent and eventlet."""
 from __future__ import annotations
 
+import contextlib
 import enum
 import errno
+import itertools
 import multiprocessing
 import os
 import pickle
@@ -105,6 +107,22 @@ def test_the_directorys_access_control_list_decides_who_may_write(kind):
             set_list(61003)
             wait_until(lambda: is_served(61003))
             assert not is_served(61002)
+
+
+@pytest.mark.parametrize("checks_before", [1, 2, 3])
+def test_another_process_may_create_a_logs_directory_at_any_moment(tmp_path, monkeypatch, checks_before):
+    def stat(name, **options):
+        try:
+            return real(name, **options)
+        finally:
+            if name == path and next(checks) == checks_before:
+                with contextlib.suppress(FileExistsError):
+                    os.mkdir(path)
+
+    path, real, checks = str(tmp_path / "log"), os.stat, itertools.count(1)
+    monkeypatch.setattr(os, "stat", stat)
+    with Log.open(path, create=True, shared=True) as log:
+        assert log.append(b"x").wait().last.index == 1
 
 
 def test_a_log_is_opened_although_another_user_has_just_created_its_lock_file(tmp_path, monkeypatch):

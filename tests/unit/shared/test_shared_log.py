@@ -293,7 +293,7 @@ def test_threads_of_several_processes_keep_their_order(path, compression, durabi
     def write(name):
         with Log.open(path, create=True, shared=True, segment_size="16KiB", queue_size="16KiB", when_full="wait",
                       compression=compression, durability=durability) as log:
-            all_open.wait()
+            all_open.wait(WAIT_S)
             batches = [[b"%d %d" % (name, n) * (n % 50 + 1), b""][:n % 2 + 1] for n in range(60 * (name + 1))]
             tokens = [log.append_many(batch).wait() if len(batch[0]) % 7 == 0 else log.append_many(batch)
                       for batch in batches]
