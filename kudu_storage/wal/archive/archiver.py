@@ -60,7 +60,7 @@ class Archiver:
 
     def __init__(self) -> None:
         self._lock: Any = _thread.RLock()       # Guards all fields.
-        self._logs: set[Archived] = set()
+        self._logs: dict[Archived, None] = {}       # in the order of their opening
         self._queue: dict[Archived, None] = {}      # oldest first
         self._running: set[Archived] = set()
         self._idents: set[int] = set()
@@ -72,7 +72,7 @@ class Archiver:
         """Archive a log from now on. Returns False if no thread can be started; a later call tries again."""
         with uninterrupted, self._lock:
             if log not in self._logs:
-                self._logs.add(log)
+                self._logs[log] = None
                 if log.timeout_s is not None and log.timeout_s < 4 * _POLL_S:
                     self._changed.wake()
             self._is_watching = self._is_watching or self._start(self._watch)
@@ -80,7 +80,7 @@ class Archiver:
 
     def forget(self, log: Archived) -> None:
         with uninterrupted, self._lock:
-            self._logs.discard(log)
+            self._logs.pop(log, None)
             if not self._logs:
                 self._changed.wake()
 

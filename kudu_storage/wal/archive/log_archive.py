@@ -179,10 +179,9 @@ class LogArchive(Archive):
             sleep: Pauses the caller, if it must not block its thread.
         """
         deadline = math.inf if timeout_s is None else began + timeout_s
-        while not self._wait(lambda: deadline, sleep, rolls=True):
-            if time.monotonic() >= deadline:
-                raise WaitTimeout(f"the log is not archived after {timeout_s:g} s", path=self.options.name,
-                                  advice="wait again; archiving goes on")
+        if not self._wait_across_truncations(lambda: deadline, sleep, rolls=True):
+            raise WaitTimeout(f"the log is not archived after {timeout_s:g} s", path=self.options.name,
+                              advice="wait again; archiving goes on")
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
         """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""
@@ -195,7 +194,7 @@ class LogArchive(Archive):
             return max(began, progress_at) + patience_s
 
         try:
-            if self._wait(deadline, None, rolls=rolls):
+            if self._wait_across_truncations(deadline, None, rolls=rolls):
                 return None
             error = self.error or WaitTimeout("the archive does not respond", path=self.options.name)
         except KuduStorageError as failure:
@@ -203,6 +202,13 @@ class LogArchive(Archive):
         if time.monotonic() - began >= _SLOW_FAILURE_S:
             place.given_up_at = time.monotonic()
         return error
+
+    def _wait_across_truncations(self, deadline: Callable[[], float], sleep: Callable[[float], object] | None, *,
+                                 rolls: bool) -> bool:
+        while not self._wait(deadline, sleep, rolls=rolls):
+            if time.monotonic() >= deadline():
+                return False
+        return True
 
     def _wait(self, deadline: Callable[[], float], sleep: Callable[[float], object] | None, *, rolls: bool) -> bool:
         """Return True once all that is closed now is archived, and False after the deadline or a truncation."""

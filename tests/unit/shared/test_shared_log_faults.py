@@ -259,10 +259,11 @@ def test_the_next_log_gc_removes_what_a_failed_one_has_left(opened, tmp_path):
 
 # -- the archive -------------------------------------------------------------------------------------------------------
 def test_log_gc_keeps_what_another_process_has_not_archived_since_a_truncation(opened, tmp_path):
-    first, second = opened(archive=tmp_path / "archive"), opened()
+    first = opened(archive=tmp_path / "archive")
     for number in range(4):
-        second.append(b"%10000d" % number).wait()
-    first.flush_archive()
+        first.append(b"%10000d" % number).wait()
+    first.flush_archive()       # From now on it has the turn.
+    second = opened()
     first.disk.hold("rename")
     second.truncate_after(1)
     for number in range(3):
@@ -272,6 +273,20 @@ def test_log_gc_keeps_what_another_process_has_not_archived_since_a_truncation(o
     first.disk.release()
     second.flush_archive(WAIT_S)
     assert second.gc().segments and len(os.listdir(tmp_path / "archive")) == 2
+
+
+def test_the_last_process_to_close_archives_the_log_although_another_has_truncated_it(opened, tmp_path, caplog):
+    first = opened(archive=tmp_path / "archive")
+    for number in range(4):
+        first.append(b"%10000d" % number).wait()
+    first.flush_archive()
+    second = opened()
+    first.truncate_after(3)
+    first.append(b"x").wait()
+    first.close(), second.close()
+    assert "not archived" not in caplog.text
+    newest = max((tmp_path / "archive").iterdir())
+    assert max(newest.glob("wal-*")).name == max((tmp_path / "log").glob("wal-*")).name
 
 
 def test_another_process_takes_over_from_an_archiver_that_fails(opened, tmp_path):
