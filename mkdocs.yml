@@ -53,7 +53,8 @@ nav:
   - Overview: index.md
   - quickstart.md
   - Use a cluster: [client.md, changes.md, lookups.md, deleting.md, conditional_writes.md, sql.md, sql_writes.md, sql_tables.md, sql_command.md, row_files.md, cluster.md, testing.md, spark.md, engines.md]
-  - Embed: [embedding.md, protocols.md, log.md, shared.md, recovery.md, replica.md, replica_on_disk.md, rpc.md, web_servers.md]
+  - Embed: [embedding.md, protocols.md, log.md, shared.md, recovery.md, replica.md, replica_on_disk.md,
+            replica_operations.md, rpc.md, web_servers.md]
   - Operate: [operations.md, restarts.md, backup.md, backup_stores.md, retention.md, tserver.md, master.md, memory.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, privileges.md, certificates.md, encryption.md, scaling.md, commands.md, replay.md, tablet_copy.md]
   - Reference:
       - reference/client.md

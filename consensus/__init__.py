@@ -16,6 +16,7 @@ from kudu_storage.errors import (
     ReplicaFailed,
     RequestDenied,
     ResultUnavailable,
+    StateDiverged,
     Timeout,
     WithinStateMachine,
     WrongLoop,
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from consensus.client.client import ReplicaClient, connect
     from consensus.local import LocalCluster
     from consensus.master import Master
+    from consensus.replica.backups import restore
     from consensus.replica.disk_machine import DiskStateMachine
     from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
@@ -36,8 +38,8 @@ if TYPE_CHECKING:
 
 __all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull",
            "RaftReplica", "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable",
-           "StateMachine", "TabletServer", "Timeout", "Tls", "WithinStateMachine", "WrongLoop", "asgi_app",
-           "connect", "wsgi_app"]
+           "StateDiverged", "StateMachine", "TabletServer", "Timeout", "Tls", "WithinStateMachine", "WrongLoop",
+           "asgi_app", "connect", "restore", "wsgi_app"]
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
@@ -45,6 +47,7 @@ _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local",
          "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",
+         "restore": "consensus.replica.backups",
          "asgi_app": "consensus.replica.monitoring", "wsgi_app": "consensus.replica.monitoring"}
 
 keep_importable(__name__)

@@ -1021,10 +1021,10 @@ class SnapshotIncomplete(ReplicaError):
 
 
 class RequestDenied(ReplicaError, ValueError):
-    """The group's state does not allow this configuration change or leadership transfer. Nothing was changed.
+    """The group does not allow this configuration change, leadership transfer or operation. Nothing was changed.
 
     Args:
-        reason: The violated rule, as the name of a consensus.raft.Refusal.
+        reason: The violated rule: the name of a consensus.raft.Refusal, "OLD_VERSION", "NO_QUORUM" or "NOT_ADMIN".
     """
 
     kind = "request_denied"
@@ -1050,6 +1050,21 @@ class ReplicaFailed(ReplicaError, OSError):
 
     def __str__(self) -> str:
         return KuduStorageError.__str__(self)
+
+
+class StateDiverged(ReplicaError):
+    """An operation had another outcome on this member than on the majority, so the member has stopped.
+
+    Args:
+        index: The log index of the first operation that differs.
+    """
+
+    kind = "state_diverged"
+    fields = (*KuduStorageError.fields, "index")
+
+    def __init__(self, detail: str, *, index: int = 0, **place: Any) -> None:
+        super().__init__(detail, **place)
+        self.index = index
 
 
 class ReplicaClosed(ReplicaError, ValueError):

@@ -7,6 +7,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, Self
 
+from consensus.client.admin import AdminCalls
 from consensus.client.background import run_blocking
 from consensus.client.session import Session
 from consensus.member.timeouts import seconds_of
@@ -30,7 +31,7 @@ def connect(peers: Mapping[str, str], *, group: str = "default", tls: Tls | None
     return ReplicaClient(peers, group, tls)
 
 
-class ReplicaClient:
+class ReplicaClient(AdminCalls):
     """Sends requests to a group of `RaftReplica`s. `consensus.connect()` creates it.
 
     Any number of threads, greenlets and event loops may share it, and a forked child may use it too. It is a context
@@ -61,6 +62,7 @@ class ReplicaClient:
             Timeout: No leader responded in time. `maybe_applied` says whether the operation may be applied.
             ResultUnavailable: The operation was applied, but its result is not plain data or is no longer kept.
             InvalidArgument: The payload is too large.
+            RequestDenied: A voter's `code_version` is too low.
             NotFound: The servers have no replica of this group.
             AuthenticationRefused: No member accepts this client's certificate, or none has one that it trusts.
             ReplicaClosed: The client is closed.

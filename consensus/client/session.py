@@ -19,6 +19,7 @@ from typing import Any, Final
 from consensus.replica.tls import Tls
 from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import (
+    CHECK_REQUEST,
     REQUEST_HEADER,
     REQUEST_PREFIX,
     STALE,
@@ -29,6 +30,7 @@ from consensus.transport.client_wire import (
 from consensus.transport.peers import default_options
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
+from kudu_storage.common.value_json import encode_value
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFrame,
@@ -41,6 +43,7 @@ from kudu_storage.errors import (
     NotLeader,
     RemoteError,
     ReplicaClosed,
+    RequestDenied,
     RpcBackpressure,
     RpcError,
     Timeout,
@@ -63,7 +66,7 @@ _MEMBERS_INTERVAL_S: Final = 10.0       # A client that is in use asks for the m
 class _Attempts:
     """The attempts of one call so far. Most calls have one, which sets none of the defaults."""
 
-    count = 0
+    count = index = 0
     attempt_s = _ATTEMPT_S
     maybe_applied = has_refreshed_tls = False
     cause = "no member was tried"
@@ -126,6 +129,28 @@ class Session:
             for query in attempts.queries.values():
                 _abandon(query)
 
+    async def mark_check(self, timeout: float | None) -> int:
+        """Replicate the request at which the members hash their states, and return its index."""
+        attempts = _Attempts(timeout, self._loop.time())
+        await self._call(self._methods.propose, CHECK_REQUEST, attempts)
+        return attempts.index
+
+    async def command(self, address: str, timeout: float | None, *command: Any) -> Any:
+        """Send one administrative command to one member, and return its result or raise its error."""
+        if self._is_closed:
+            raise ReplicaClosed("the client is closed")
+        channel = self._channels.get(address) or self._open_channel(address)
+        try:
+            reply = await channel.call(self._methods.admin, encode_value(list(command)), timeout_s=timeout)
+        except NoSuchMethod:
+            raise NotFound(f"the server at {address} has no member of the group {self._group!r}, or runs a release "
+                           "before 0.5.0") from None
+        except AuthenticationRefused:
+            if self._tls is not None:
+                await self._refresh_tls()       # for the next command
+            raise
+        return result_of(decode_response(reply.message)[1])
+
     async def close(self) -> None:
         self._is_closed = True
         channels, self._channels = self._channels, {}
@@ -161,9 +186,9 @@ class Session:
                         except asyncio.CancelledError:
                             call.cancel()
                             raise
-                index, outcome = decode_response(reply.message)
-                if index > self._known_index:
-                    self._known_index = index
+                attempts.index, outcome = decode_response(reply.message)
+                if attempts.index > self._known_index:
+                    self._known_index = attempts.index
                 if self._loop.time() >= self._asks_for_members_at:
                     self._ask_for_members(channel)
                 return outcome
@@ -210,7 +235,7 @@ class Session:
     async def _failed(self, method: Method, address: str, error: RpcError, attempts: _Attempts) -> None:
         """Prepare the next attempt, or raise if none can succeed."""
         original = error.original if isinstance(error, RemoteError) else None
-        if isinstance(original, InvalidArgument) and not attempts.maybe_applied:
+        if isinstance(original, InvalidArgument | RequestDenied) and not attempts.maybe_applied:
             raise original from None
         attempts.maybe_applied |= method is self._methods.propose and _may_have_run(error)
         if isinstance(error, CallTimeout) or isinstance(original, Timeout):

@@ -78,6 +78,7 @@ class Driver(DriverBase):
         self.raft = raft
         self.failure: BaseException | None = None
         self.unstepped_bytes = 0                    # of proposals
+        self.copies_to_new_learners = False         # The log lacks the state's first contents.
         self._loop = loop
         self._clock = clock
         # A follower only reads the clock, so a wrong clock that is corrected in time leaves no trace.
@@ -337,6 +338,10 @@ class Driver(DriverBase):
         self._transport.send(effect.to, message)
 
     def _replicate(self, effect: fx.Replicate) -> None:
+        if self.copies_to_new_learners and not effect.request.preceding.index \
+                and effect.to not in self.raft.state.configs.active.voters:
+            self.feed(SendFailed(effect.to, effect.request.seq, SendFailure.COLLECTED))
+            return
         found = self._catch_up.operations(effect)
         if isinstance(found, Slice):
             self._send_slice(effect.to, effect.request, found)

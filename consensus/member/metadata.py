@@ -13,6 +13,7 @@ import errno
 import logging
 import os
 from asyncio import AbstractEventLoop, Future
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
@@ -46,25 +47,26 @@ class MetadataFile:
         self._loop: AbstractEventLoop | None = None
 
     @classmethod
-    def open(cls, path: str, first: Config, names: Names, disk: Disk) -> MetadataFile:
-        """Open the file, or create it with `first` as the committed config."""
+    def open(cls, path: str, first: Config, names: Names, disk: Disk, *, term: int = 0,
+             make_origin: Callable[[], Origin] = new_origin) -> MetadataFile:
+        """Open the file, or create it with `first` as the committed config. `term` is that of a restored snapshot."""
         if os.path.exists(path):
             found = cls(path, read_consensus_metadata(path).message, names, disk)
-            if not found._is_of_another_list(first):
+            if not found._is_of_another_list(first, term):
                 found._assign_incarnation()
                 return found
-        message = pb.ConsensusMetadataPB(current_term=0)
+        message = pb.ConsensusMetadataPB(current_term=term)
         config_to(first, names, message.committed_config)
-        put_origin(message, new_origin(), names)
+        put_origin(message, make_origin(), names)
         directory = os.path.dirname(path)
         make_directory(directory, disk)
         write_consensus_metadata(path, message, disk=disk)
         return cls(path, message, names, disk)
 
-    def _is_of_another_list(self, first: Config) -> bool:
+    def _is_of_another_list(self, first: Config, first_term: int) -> bool:
         """Return whether an operator changed the initial members before the group was bootstrapped. The directory then
         counts as new and gets a new incarnation id (M4), since the old id was reported to other members."""
-        if self.origin.admitted or self.term or self._message.committed_config.opid_index >= 0:
+        if self.origin.admitted or self.term > first_term or self._message.committed_config.opid_index >= 0:
             return False
         before = {peer.permanent_uuid.decode() for peer in self._message.committed_config.peers}
         return before != {self._names.uuid(peer.peer_id) for peer in first.peers}

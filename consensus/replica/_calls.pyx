@@ -1,8 +1,8 @@
 # cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The native base of ReplicaCalls (calls.py) and RaftReplica: the submit methods, which run for each proposal.
 
-Hooks that the subclass provides: _require_member(), which raises why the replica cannot take proposals. It also sets
-the public attributes. Runs on one loop's thread and opens nothing.
+Hooks that the subclass provides: _require_member(), which raises why the replica cannot take proposals, and
+_check_versions(). It also sets the public attributes. Runs on one loop's thread and opens nothing.
 """
 from libc.math cimport INFINITY
 from libc.stdint cimport int64_t
@@ -28,7 +28,7 @@ cdef class ReplicaBase:
     cdef public object _life, _loop, _snapshots
     cdef public MemberBase _member
     cdef public ApplierBase _applier
-    cdef public bint _has_snapshots
+    cdef public bint _has_snapshots, _has_versions
 
     def submit(self, payload, timeout=TIMEOUT_S):
         """Propose an operation like `propose()`, but return a future immediately.
@@ -50,7 +50,7 @@ cdef class ReplicaBase:
         one write.
         """
         cdef list data = [payload if type(payload) is bytes else payload_of(payload)]
-        _propose(self._running_member(), new_call(outcome, 1, False), data, timeout)
+        _propose(self, self._running_member(), new_call(outcome, 1, False), data, timeout)
 
     def submit_each_for(self, outcome, payloads, timeout=TIMEOUT_S):
         """Like `submit_for()` for several operations, such as those of a `kudu_storage.rpc.Requests`.
@@ -63,19 +63,19 @@ cdef class ReplicaBase:
             return
         cdef Call call = new_call(outcome, len(data), True)
         call.each = True
-        _propose(self._running_member(), call, data, timeout)
+        _propose(self, self._running_member(), call, data, timeout)
 
     def _submit_requests(self, outcome, list requests not None, timeout):
         """Like `submit_each_for()`, for the requests of clients. Their results are the responses."""
         cdef Call call = new_call(outcome, len(requests), True)
         call.each = True
-        _propose(self._running_member(), call, requests[:], timeout, True)
+        _propose(self, self._running_member(), call, requests[:], timeout, True)
 
     cdef object _submit(self, list payloads, bint many, timeout):
         cdef MemberBase member = self._running_member()
         future = self._loop.create_future()
         if payloads:
-            _propose(member, new_call(future, len(payloads), many), payloads, timeout)
+            _propose(self, member, new_call(future, len(payloads), many), payloads, timeout)
         else:
             future.set_result([])
         return future
@@ -111,7 +111,8 @@ cdef list _own_list(payloads):
     return (<list> payloads)[:]
 
 
-cdef int _propose(MemberBase member, Call call, list payloads, timeout, bint are_requests=False) except -1:
+cdef int _propose(ReplicaBase replica, MemberBase member, Call call, list payloads, timeout,
+                  bint are_requests=False) except -1:
     cdef int64_t size_bytes = 0
     if timeout is not None and (type(timeout) is not float or not 0 <= <double> timeout < INFINITY):
         timeout = seconds_of(timeout)
@@ -120,4 +121,6 @@ cdef int _propose(MemberBase member, Call call, list payloads, timeout, bint are
         if not are_requests and is_request(<bytes> payload):
             raise InvalidArgument("the payload begins with the 16 bytes that mark the request of a client",
                                   advice="put a byte of your own before data that comes from outside")
+    if replica._has_versions and not are_requests:      # Those of clients are refused one by one.
+        replica._check_versions(payloads)
     return member.admit(call, payloads, size_bytes, timeout)

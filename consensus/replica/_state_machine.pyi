@@ -14,14 +14,16 @@ def is_request(payload: bytes) -> bool:
     """Return whether the payload has the header of a client's request (client_wire.py)."""
 
 class ApplierBase:
-    """Applies committed batches. A subclass provides _fetch() for cache misses, _await() for a coroutine, and
-    _failure_of() for an exception."""
+    """Applies committed batches. A subclass provides the hooks that the module's docstring lists."""
 
     machine: StateMachine
     applied: int
     committed: int
     commits_until: int
     inside: object
+    is_in_doubt: bool
+    watched_index: int
+    _stops_at_doubt: bool
     _log: ApplyLog
     _loop: AbstractEventLoop
     _on_failed: Callable[[BaseException], None]

@@ -2,11 +2,12 @@
 """The native base of MachineApplier (state_machine.py), which applies each committed batch to a user's state machine.
 
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
-returns, _respond_later() for that of a client's request, and _failure_of() for apply()'s exceptions. It also sets
-_requests.
+returns or a time slice that is in doubt, _respond_later() for the coroutine of a client's request, _failure_of() for
+apply()'s exceptions, _hash_state() for a check, and _reached(). It also sets _requests.
 Runs on one loop's thread and opens nothing.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp
 
 from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
@@ -16,7 +17,8 @@ import asyncio
 from collections.abc import Coroutine
 
 from consensus.member.rounds import Failure
-from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, encode_response, error_outcome, result_outcome
+from consensus.transport.client_wire import (
+    CHECK_REQUEST, REQUEST_HEADER, REQUEST_PREFIX, encode_response, error_outcome, result_outcome)
 
 cdef extern from "Python.h":
     """
@@ -47,6 +49,7 @@ cdef class ApplierBase:
         self.machine = machine
         self.applied = self.committed = applied
         self.commits_until = commits_until
+        self.watched_index = INT64_MAX
         self._log = log
         self._batches = []
         self._loop = loop
@@ -114,7 +117,7 @@ cdef class ApplierBase:
                 self._batches.append(found)
             results = []
             coroutine = self._apply_until(begun_s + SLICE_S, results)
-            if coroutine is not None:
+            if coroutine is not None or self.is_in_doubt:
                 self._await(coroutine, results)
                 break
             self._deliver(results)
@@ -137,6 +140,8 @@ cdef class ApplierBase:
                         break
                     stride = min(2 * stride, STRIDE_MAX) if now_s - checked_s < QUICK_S else 1
                     check_at, checked_s = at + stride, now_s
+                if self.is_in_doubt and self._stops_at_doubt and results:
+                    break
                 operation = operations[at]
                 payload = operation.payload
                 if payload is None:
@@ -147,7 +152,7 @@ cdef class ApplierBase:
                     try:
                         result = apply(operation)
                     except (Exception, asyncio.CancelledError) as error:
-                        result = self._failure_of(error)
+                        result = self._failure_of(error, operation.index)
                 if is_coroutine(result):
                     return result
                 results.append(result)
@@ -160,11 +165,12 @@ cdef class ApplierBase:
         index = operation.index
         key = self._requests.admit(payload, index)
         if type(key) is bytes:
-            return encode_response(index, key)
+            response = encode_response(index, key)
+            return self._hash_state(index, response) if payload == CHECK_REQUEST else response
         try:
             result = apply(operation._after(HEADER_BYTES))
         except (Exception, asyncio.CancelledError) as error:
-            result = self._failure_of(error)
+            result = self._failure_of(error, index)
         return self._respond_later(key, index, result) if is_coroutine(result) else self._respond(key, index, result)
 
     cpdef bytes _respond(self, key, index, result):
@@ -190,4 +196,7 @@ cdef class ApplierBase:
             count = <int64_t> run[2] - <int64_t> run[1] + 1
             self._on_applied(run[0], run[1], results if len(runs) == 1 else results[at:at + count])
             at += count
+        if last >= self.watched_index:
+            self.watched_index = INT64_MAX
+            self._reached()
         return 0

@@ -1,37 +1,49 @@
-"""Tells the errors that an operation causes on every member from those of one member's machine. Pure.
+"""Recognizes the errors of apply() that come from one member's disk, memory or network. Pure.
 
-A mistake in either direction is costly: a skipped operation makes a member diverge, and a deterministic error that
-stops a member stops them all, at every start. So only errors that no operation can cause by itself count as local.
+Such an error stops the member before it counts as an outcome, also if most members meet it, as when their disks fill up
+together. Any other error is an outcome, which the members compare (comparison.py).
 """
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
 from typing import Final
 
 from kudu_storage.errors import DiskError, LogPoisoned, NoSpace, TabletFailed
 
-# A state machine that keeps files, or models them, gets these for the names that its operations give.
-_OF_NAMES: Final = frozenset({errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.ELOOP,
-                              errno.ENAMETOOLONG, errno.EINVAL, errno.EACCES, errno.EPERM})
+_LOCAL_ERRNOS: Final = frozenset({
+    errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EROFS, errno.ESTALE,
+    errno.ENOMEM, errno.ENOBUFS, errno.EMFILE, errno.ENFILE,
+    errno.ECONNREFUSED, errno.ECONNRESET, errno.ECONNABORTED, errno.EPIPE, errno.ETIMEDOUT, errno.ENETDOWN,
+    errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH})
 # SQLite's primary result codes BUSY, NOMEM, READONLY, IOERR, CORRUPT, FULL and CANTOPEN.
 _OF_SQLITES_FILES: Final = frozenset({5, 7, 8, 10, 11, 13, 14})
 
 
 def is_deterministic(error: BaseException | None) -> bool:
-    """Return whether neither the error nor one of its causes comes from this machine."""
+    """Return whether none of the errors that a traceback would show comes from this machine."""
+    return not any(map(_is_local, _chain(error)))
+
+
+def detach(error: BaseException, outer: BaseException | None) -> None:
+    """Drop `outer` from the error's context. A program that runs its loop in an `except` block gives it to all."""
+    for link in _chain(error):
+        if link.__context__ is outer:
+            link.__context__ = None
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
-        if _is_local(error):
-            return False
         seen.add(id(error))
-        error = error.__cause__
-    return True
+        yield error
+        error = error.__cause__ if error.__suppress_context__ else error.__context__
 
 
 def _is_local(error: BaseException) -> bool:
     if isinstance(error, MemoryError | DiskError | LogPoisoned | NoSpace | TabletFailed):
         return True
-    if isinstance(error, OSError):      # Without a number it is the program's own, as PermissionError("not the owner").
-        return error.errno in errno.errorcode and error.errno not in _OF_NAMES
+    if isinstance(error, OSError):
+        return error.errno in _LOCAL_ERRNOS
     code = getattr(error, "sqlite_errorcode", None)
     return isinstance(code, int) and code & 0xff in _OF_SQLITES_FILES

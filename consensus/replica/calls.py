@@ -11,12 +11,13 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from consensus.member.failures import PeerFailures
 from consensus.member.member import Member
 from consensus.member.peer_lag import lag
 from consensus.member.ports import Network
+from consensus.member.rounds import Failure
 from consensus.member.timeouts import seconds_of
 from consensus.member.waiters import Watchers, check_loop
 from consensus.raft.configuration import Change
@@ -29,6 +30,7 @@ from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
 from consensus.replica.arguments import payload_of
 from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes, why_redundant
+from consensus.replica.comparison import Comparison
 from consensus.replica.first_start import absent_members
 from consensus.replica.leadership import Leadership
 from consensus.replica.membership import Membership
@@ -49,6 +51,7 @@ from kudu_storage.errors import (
     Unsupported,
 )
 
+_T = TypeVar("_T")
 # A transfer without a timeout fails after this many election timeouts.
 GIVEN_UP_AFTER: Final = 10
 
@@ -69,6 +72,8 @@ class ReplicaCalls(ReplicaBase):
     _failures: PeerFailures
     _removal: RemovalWatch
     _stalls: StallWatch
+    _comparison: Comparison
+    _has_versions: bool
     _read_index_of: Callable[[str, float], Awaitable[int | None]] | None        # None with a user's own transport
     _watchers: Watchers
     _snapshots: SnapshotManager
@@ -90,6 +95,7 @@ class ReplicaCalls(ReplicaBase):
             ProposalsFull: Too many proposals are in flight. The operation was not applied.
             Timeout: The operation may have been applied, or may still be.
             InvalidArgument: The payload is too large.
+            RequestDenied: A voter's `code_version` is too low. The operation was not applied.
             ReplicaFailed: The replica stopped after a failure.
             ReplicaClosed: The replica is not running.
         """
@@ -105,12 +111,21 @@ class ReplicaCalls(ReplicaBase):
         self._reject_reentry()
         return await self.submit_many(payloads, timeout)
 
+    def _check_versions(self, payloads: list[bytes]) -> None:
+        if refusal := next(filter(None, map(self._version_refusal, payloads)), None):
+            raise refusal
+
+    def _version_refusal(self, payload: bytes) -> KuduStorageError | None:
+        if not self.is_leader:
+            return None
+        return self._comparison.versions.refusal_of(payload, self._core.configs.active.voters)
+
     # -- reads ---------------------------------------------------------------------------------------------------------
     async def read_barrier(self, timeout: float | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
         """Wait until the state machine has applied everything that was acknowledged before this call.
 
         A read of the state machine is then linearizable. The leader confirms its leadership with a majority and relies
-        on no clock.
+        on no clock. A majority has also applied those operations, with the same outcomes.
 
         Args:
             timeout: Seconds to wait, or None to wait indefinitely.
@@ -124,18 +139,21 @@ class ReplicaCalls(ReplicaBase):
             NotLeader: This replica is not the leader.
             Timeout: The barrier was not reached in time. Nothing was changed.
         """
-        if not on_follower:
-            return await self._require_running().read_barrier(seconds_of(timeout))
-        return await self._barrier_within(timeout, "no leader confirmed the read")
+        deadline_s = _deadline_of(timeout)
+        index = await (self._barrier_within(timeout, "no leader confirmed the read") if on_follower
+                       else self._read_index(timeout))
+        await self._agreed(index, deadline_s)
+        return index
 
     async def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
         """Return the result of the state machine's `query()`, as a linearizable read on any member.
 
         An exception raised by `query()` is raised here, and so are those of `read_barrier(on_follower=True)`.
         """
-        payload = payload_of(payload)
-        await self.read_barrier(timeout, on_follower=True)
-        return await (await self._begin_query(payload))
+        _, result = await self._query(payload_of(payload), timeout, lambda result: result)
+        if type(result) is Failure:
+            raise result.error
+        return result
 
     async def ready(self, timeout: float | None = None) -> None:
         """Wait until the group has a leader, and this replica has applied what was acknowledged before this call.
@@ -143,7 +161,9 @@ class ReplicaCalls(ReplicaBase):
         Raises:
             Timeout: The timeout expired. By default there is none.
         """
-        await self._barrier_within(timeout, "the replica did not catch up with a leader")
+        deadline_s = _deadline_of(timeout)
+        index = await self._barrier_within(timeout, "the replica did not catch up with a leader")
+        await self._agreed(index, deadline_s)
 
     async def _barrier_anywhere(self) -> int:
         patience_s = self._timing.election_timeout_us / 1e6
@@ -162,15 +182,47 @@ class ReplicaCalls(ReplicaBase):
                     return index
             await asyncio.sleep(self._timing.heartbeat_us / 8e6)
 
-    async def _begin_query(self, payload: bytes) -> Awaitable[Any]:
-        """Raise the replica's errors, and return an awaitable of the query's result, to be awaited at once."""
-        async def run() -> Any:
-            result = self.machine.query(payload)
-            return await result if inspect.isawaitable(result) else result
+    async def _read_index(self, timeout: float | None) -> int:
+        return await self._require_running().read_barrier(seconds_of(timeout))
 
+    async def _query(self, payload: bytes, timeout: float | None, keep: Callable[[Any], _T]) -> tuple[int, _T]:
+        """Return the read index, and what `keep` makes of the result or Failure. Raises the replica's errors.
+
+        The state is usually ahead of what the members have agreed on. So the query runs first, and its result waits.
+        """
+        deadline_s = _deadline_of(timeout)
+        index = await self._barrier_within(timeout, "no leader confirmed the read")
         self._require_running()
-        await self._applier.between_operations()
-        return run()
+        applier = self._applier
+        await applier.between_operations()
+        begun_s = self._loop.time()
+        try:
+            result = self.machine.query(payload)
+            if inspect.isawaitable(result):
+                result = await result
+        except Exception as error:
+            result = Failure(error)
+        kept, deadline_s = keep(result), deadline_s + self._loop.time() - begun_s
+        await applier.between_operations()      # A coroutine may have seen the operation that is being applied.
+        await self._agreed(applier.applied, deadline_s)
+        return index, kept
+
+    async def _agreed(self, index: int, deadline_s: float) -> None:
+        """Wait until the members agree up to `index`, and no later operation in the state is in doubt."""
+        applier = self._applier
+        if self._comparison.agreed_index >= index and not applier.is_in_doubt:
+            return
+        try:
+            async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
+                await self._comparison.agreement(index)
+                if applier.is_in_doubt:
+                    await applier.between_operations()
+        except TimeoutError:
+            raise Timeout(f"the read has timed out, because no majority of the voters has confirmed the outcome of "
+                          f"operation {self._comparison.agreed_index + 1}", maybe_applied=False) from None
+        except ReplicaClosed:
+            self._require_member()      # It knows the cause.
+            raise
 
     async def _barrier_within(self, timeout: float | None, failure: str) -> int:
         with contextlib.suppress(NotLeader):        # A leader's snapshot is being installed.
@@ -285,7 +337,7 @@ class ReplicaCalls(ReplicaBase):
             raise member.not_leader()
         begun_s = self._loop.time()
         if state.commit_index < lead.first_index:
-            await self.read_barrier(timeout)        # a new leader cannot change the config yet
+            await self._read_index(timeout)     # a new leader cannot change the config yet
         after = config_after(member.raft.state, checked, cas)
         patience_s = min(2 * self._timing.heartbeat_us / 1e6, math.inf if timeout is None else timeout)
         while after is Refusal.LEARNER_IS_EMPTY and self._loop.time() < begun_s + patience_s:
@@ -409,7 +461,7 @@ class ReplicaCalls(ReplicaBase):
             s.durable_index, s.commit_index, self._applier.applied, s.all_replicated_index, self._snapshots.index,
             self._snapshots.first_index, s.failed_elections, peers,
             None if self.failure is None else str(self.failure), self._failures.all(), self._removal.is_removed,
-            self._stalls.stalled_s)
+            self._stalls.stalled_s, self._comparison.agreed_index)
 
     def __repr__(self) -> str:
         if self._member is None:
@@ -438,3 +490,8 @@ class ReplicaCalls(ReplicaBase):
         if self._life is Life.COPYING:
             raise self._member.not_leader()
         return self._member
+
+
+def _deadline_of(timeout: float | None) -> float:
+    seconds = seconds_of(timeout)
+    return math.inf if seconds is None else asyncio.get_running_loop().time() + seconds

@@ -1,4 +1,4 @@
-"""The RPC service through which a replica serves `consensus.connect()`, and its followers' reads.
+"""The RPC services through which a replica serves `consensus.connect()`, its followers' reads, and comparisons.
 
 consensus/transport/client_wire.py has the messages. Runs in the replica's event loop.
 """
@@ -6,14 +6,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
+import operator
+from collections.abc import Iterator
+from functools import partial
+from itertools import compress, repeat
+from typing import TYPE_CHECKING, Any
 
+from consensus.member.rounds import Failure
 from consensus.replica._state_machine import is_request
-from consensus.transport.client_wire import decode_response, encode_response, error_outcome, methods_of, result_outcome
+from consensus.transport.client_wire import (
+    CHECK_REQUEST,
+    REQUEST_HEADER,
+    decode_response,
+    encode_response,
+    error_outcome,
+    methods_of,
+    result_outcome,
+)
 from consensus.transport.krpc import KrpcTransport
-from kudu_storage.errors import BadFrame
+from kudu_storage.errors import BadFrame, KuduStorageError
 from kudu_storage.rpc.core.codes import RpcCode
-from kudu_storage.rpc.services import CallRefused, Request, Requests, Service
+from kudu_storage.rpc.services import CallRefused, Handler, Request, Requests, Service
 
 if TYPE_CHECKING:
     from consensus.replica.calls import ReplicaCalls
@@ -22,19 +35,26 @@ if TYPE_CHECKING:
 class ClientService:
     """Serves one replica at its transport's endpoint, from its creation until close()."""
 
-    def __init__(self, replica: ReplicaCalls, transport: KrpcTransport) -> None:
+    def __init__(self, replica: ReplicaCalls, transport: KrpcTransport, admin: Handler) -> None:
         self._replica, self._transport = replica, transport
         self._loop = asyncio.get_running_loop()
         self._methods = methods_of(transport.tablet_id)
-        self._service = Service(self._methods.service,
-                                {"Query": self._query, "ReadIndex": self._read_index, "Members": self._members},
-                                together={"Propose": self._propose})
-        transport.endpoint.registry.add(self._service)
+        handlers: dict[str, Handler] = {"Query": self._query, "ReadIndex": self._read_index, "Members": self._members,
+                                        "Admin": admin}
+        self._services = (Service(self._methods.service, handlers, together={"Propose": self._propose}),
+                          Service(self._methods.compare.service, {"Compare": self._compare}))
+        for service in self._services:
+            transport.endpoint.registry.add(service)
 
     def close(self) -> None:
         registry = self._transport.endpoint.registry
-        if registry.find(self._service.name) is self._service:
-            registry.remove(self._service.name)
+        for service in self._services:
+            if registry.find(service.name) is service:
+                registry.remove(service.name)
+
+    async def compare(self, peer: str, request: bytes, timeout_s: float) -> bytes:
+        """Implements comparison.Ask."""
+        return await self._transport._call_quietly(peer, self._methods.compare, request, timeout_s)
 
     async def read_index_of(self, leader: str, timeout_s: float) -> int | None:
         """Ask the leader for the index that a linearizable read must wait for. Returns None if it does not tell."""
@@ -46,19 +66,27 @@ class ClientService:
     def _propose(self, requests: Requests) -> None:
         if not all(map(is_request, requests.messages)):
             raise CallRefused("Invalid argument: a proposal has no request id", code=RpcCode.ERROR_INVALID_REQUEST)
-        self._replica._submit_requests(requests, requests.messages, self._left_s(requests))
+        replica, messages = self._replica, requests.messages
+        refusals = [None if message == CHECK_REQUEST else replica._version_refusal(message[REQUEST_HEADER.size:])
+                    for message in messages] if replica._has_versions else []
+        if not any(refusals):
+            replica._submit_requests(requests, messages, self._left_s(requests))
+        elif all(refusals):
+            requests.set_result(list(filter(None, refusals)))
+        else:
+            others = self._loop.create_future()
+            replica._submit_requests(others, list(compress(messages, map(operator.not_, refusals))),
+                                     self._left_s(requests))
+            others.add_done_callback(partial(_respond_to_each, requests, refusals))
 
     async def _query(self, request: Request) -> bytes:
-        payload = bytes(request.message)
-        index = await self._replica.read_barrier(self._left_s(request), on_follower=True)
-        querying = await self._replica._begin_query(payload)
-        try:
-            return encode_response(index, result_outcome(await querying))
-        except Exception as error:
-            return encode_response(index, error_outcome(error))
+        return encode_response(*await self._replica._query(bytes(request.message), self._left_s(request), _outcome_of))
 
     async def _read_index(self, request: Request) -> bytes:
-        return encode_response(await self._replica.read_barrier(self._left_s(request)))
+        return encode_response(await self._replica._read_index(self._left_s(request)))
+
+    async def _compare(self, request: Request) -> bytes:
+        return await self._replica._comparison.respond(bytes(request.message))
 
     async def _members(self, _: Request) -> bytes:
         replica = self._replica
@@ -68,3 +96,13 @@ class ClientService:
 
     def _left_s(self, call: Request | Requests) -> float | None:
         return None if call.deadline is None else max(call.deadline - self._loop.time(), 0.0)
+
+
+def _outcome_of(result: object) -> bytes:
+    return error_outcome(result.error) if type(result) is Failure else result_outcome(result)
+
+
+def _respond_to_each(requests: Requests, refusals: list[KuduStorageError | None], others: asyncio.Future[Any]) -> None:
+    """`others` has the responses to the requests that were not refused."""
+    responses: Iterator[Any] = repeat(error) if (error := others.exception()) else iter(others.result())
+    requests.set_result([refusal or next(responses) for refusal in refusals])

@@ -15,7 +15,7 @@ from typing import Any, Final
 from consensus.raft.progress import Progress, Sending
 from consensus.replica.directory_transfer import send_directory
 from consensus.replica.snapshot_manager import Pin, SnapshotManager
-from kudu_storage.errors import CorruptionError, KuduStorageError, RemoteError
+from kudu_storage.errors import CorruptionError, KuduStorageError, RemoteError, ReplicaError
 
 PIN_S: Final = 600.0
 
@@ -32,12 +32,14 @@ class CopySender:
         done: called when the peer has the snapshot.
         failed: called with (peer, reason) after a failed attempt, which is then retried.
         start: starts a task that the owner supervises.
+        is_log_complete: whether a log from the first operation on is known to have the entire state.
     """
 
     def __init__(self, *, snapshots: SnapshotManager, send: Callable[[str, bytes], Awaitable[None]],
                  progress_of: Callable[[str], Progress | None], done: Callable[[str], None],
                  failed: Callable[[str, str], None], start: Callable[[Coroutine[Any, Any, None]], None],
-                 retry_s: float) -> None:
+                 retry_s: float, is_log_complete: bool = True) -> None:
+        self._is_log_complete = is_log_complete
         self._snapshots = snapshots
         self._send = send
         self._progress_of = progress_of
@@ -61,11 +63,13 @@ class CopySender:
         pin: Pin | None = None
         try:
             while self._is_wanted(peer):
-                if not self._snapshots.index:
+                if not self._snapshots.index and self._is_log_complete:
                     await asyncio.sleep(self._retry_s)
                     self._done(peer)
                     return
                 try:
+                    if not self._snapshots.index:
+                        await self._take_first()
                     pin = pin or await self._snapshots.pin()
                     if await self._send_snapshot(peer, pin):
                         self._done(peer)
@@ -86,6 +90,12 @@ class CopySender:
             del self._pinned_until[peer]
             if pin is not None:
                 self._snapshots.unpin(pin)
+
+    async def _take_first(self) -> None:
+        try:
+            await self._snapshots.take()
+        except Exception as error:      # The state machine may raise anything.
+            raise ReplicaError(f"failed to take it: {error}") from error
 
     async def _send_snapshot(self, peer: str, pin: Pin) -> bool:
         def go_on() -> bool:

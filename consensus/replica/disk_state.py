@@ -45,6 +45,9 @@ class DiskState(StateMachine):
     def apply(self, op: Operation) -> Any:
         return self._machine.apply(op) if op.index > self.resumed_index else self._machine.earlier_result(op)
 
+    def state_hash(self) -> Any:
+        return self._machine.state_hash() if callable(self._machine.state_hash) else None
+
     def is_deterministic_error(self, error: Exception) -> bool:
         return isinstance(error, ResultUnavailable) or self._machine.is_deterministic_error(error)
 
@@ -68,14 +71,18 @@ class DiskState(StateMachine):
         machine, manifest = self._machine, snapshot.manifest
         check_loadable(machine, snapshot)
         _log.info("loading the snapshot of operation %s into the state machine", snapshot.last)
-        if manifest is not None:
-            await in_thread(self._directories.verify, manifest)
-        await in_thread(self._directories.set_loading, True)
         index = 0
         if manifest is None:
+            await in_thread(self._directories.set_loading, True)
             await _completed("restore", machine.restore(snapshot.data))     # type: ignore[func-returns-value]
         else:
-            await _completed("load", await in_thread(machine.load, self._directories.path_of(manifest.name)))
+            name = await in_thread(self._directories.readable, manifest)
+            try:
+                await in_thread(self._directories.set_loading, True)
+                await _completed("load", await in_thread(machine.load, self._directories.path_of(name)))
+            finally:
+                if name != manifest.name:
+                    await in_thread(self._directories.remove, name)
             if (index := await self._applied_index()) != manifest.machine_index:
                 raise InvalidArgument(
                     f"after load(), the state machine's applied_index() is {index}, but it was "

@@ -36,6 +36,8 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[ReplicaStatus], float]], ...]] = 
     ("last_index", "Index of the last operation in the log.", lambda s: s.last.index),
     ("commit_index", "Index of the last operation that is known to be committed.", lambda s: s.commit_index),
     ("applied_index", "Index of the last operation that the state machine has applied.", lambda s: s.applied_index),
+    ("agreed_index", "Index up to which the outcomes of operations are known to be the majority's.",
+     lambda s: s.agreed_index),
     ("snapshot_index", "Index of the last operation in the newest snapshot.", lambda s: s.snapshot_index),
     ("failed_elections", "Number of elections that have failed in a row.", lambda s: s.failed_elections),
 )

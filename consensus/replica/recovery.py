@@ -9,12 +9,14 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from consensus.member.metadata import MetadataFile, make_directory
 from consensus.member.recovery import recovered_from
 from consensus.raft.configuration import Config, Peer
 from consensus.raft.state import Recovered
+from consensus.replica.backups import restored_origin
 from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, record_config
@@ -67,9 +69,14 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
     instance_file = os.path.join(directory, "instance")
     _check_instance(instance_file, names.uuid(me), me, provider, disk)
     unlock([instance_file], provider)
-    metadata = MetadataFile.open(os.path.join(directory, "consensus-meta", tablet_id), first, names, disk)
-    make_directory(os.path.join(directory, "snapshots"), disk)
     snapshot = read_snapshot(snapshot_path(directory, tablet_id))
+    path = os.path.join(directory, "consensus-meta", tablet_id)
+    if snapshot is None or snapshot.config:
+        metadata = MetadataFile.open(path, first, names, disk)
+    else:       # backups.B2
+        metadata = MetadataFile.open(path, first, names, disk, term=snapshot.last.term,
+                                     make_origin=partial(restored_origin, snapshot))
+    make_directory(os.path.join(directory, "snapshots"), disk)
     wal = os.path.join(directory, "wals", tablet_id)
     if metadata.origin.admitted and metadata.term > 0 and snapshot is None and _is_lost(wal, metadata.config):
         metadata.forget()       # before recreating the directory, which would hide the loss after a crash

@@ -16,7 +16,7 @@ import inspect
 import logging
 import os
 from asyncio import _get_running_loop
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, Final
@@ -32,18 +32,23 @@ from consensus.member.waiters import Watchers, check_loop
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import CopyDone
+from consensus.raft.messages import UpdateRequest
 from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
 from consensus.replica.access import MembersRegistry
+from consensus.replica.admin_service import AdminService, checked_admins
 from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing, payload_of
+from consensus.replica.backups import is_premature
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.changes import checked_members
 from consensus.replica.client_service import ClientService
+from consensus.replica.comparison import Comparison
 from consensus.replica.copies import CopySender
 from consensus.replica.directory_transfer import IncomingDirectory, is_part
 from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.membership import Membership
+from consensus.replica.outcome_file import outcomes_path
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.removal import RemovalWatch, removal_path
 from consensus.replica.request_table import RequestTable
@@ -58,6 +63,7 @@ from consensus.replica.threads import in_thread
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.tls import Tls, check_tls
 from consensus.replica.trail import TrailFile, trail_path
+from consensus.replica.versions import Versions
 from consensus.transport import Endpoint, KrpcTransport
 from consensus.transport.client_wire import methods_of
 from consensus.transport.configs import config_from, config_to
@@ -99,7 +105,7 @@ class RaftReplica(ReplicaCalls):
                  durability: str = "fsync", timing: Timing | None = None, segment_size: int | str = "8MiB",
                  cache_size: int | str = "32MiB", snapshot_every: int | str = "64MiB", disk: Disk | None = None,
                  clock: Clock | None = None, random: Random | None = None, tls: Tls | None = None,
-                 key: bytes | None = None) -> None:
+                 key: bytes | None = None, admin: bool | str | Iterable[str] = False) -> None:
         """Configure the replica. No file is opened before `start()`.
 
         Args:
@@ -125,13 +131,12 @@ class RaftReplica(ReplicaCalls):
             random: A replacement for the source of random numbers, for tests.
             tls: The certificates with which to require mutual TLS of all members and clients.
             key: 32 secret bytes with which a new replica encrypts its files. It then needs them at each start. Each
-                member can have its own key. A `DiskStateMachine` cannot have one.
+                member can have its own key. The files of a `DiskStateMachine` itself are not encrypted.
+            admin: Serve the calls of clients that change or copy the group, such as `add()` and `backup()`. It is True
+                for all clients. With `tls`, it lists the names in their certificates, which may have wildcards.
         """
         check_machine(sm)
         self._key_provider = provider_of(key)
-        if key is not None and isinstance(sm, DiskStateMachine):
-            raise Unsupported("key cannot be used with a DiskStateMachine, whose own files and snapshots would not be "
-                              "encrypted", advice="an encrypted disk or file system")
         check_group(group)
         check_timing(timing or TIMING)
         check_tls(tls)
@@ -141,6 +146,9 @@ class RaftReplica(ReplicaCalls):
             tls.check_member()
         # Within one process, members need no addresses.
         by_wire = transport is None or isinstance(transport, KrpcTransport)
+        self._admin = AdminService(self, checked_admins(admin, tls is not None))
+        if admin and not by_wire:
+            raise InvalidArgument("admin needs a transport that clients can connect to")
         check_name(me)
         peers = checked_members(me, peers, by_wire)
         self.name = me
@@ -162,7 +170,7 @@ class RaftReplica(ReplicaCalls):
             "durability": durability, "segment_size": segment_size, "cache_size": cache_size, "queue_size": "64MiB",
             "create": True, "tablet_id": self.tablet_id, "disk": self._disk}
         self._snapshots = SnapshotManager(snapshot_path(self.folder, self.tablet_id), parse_bytes(snapshot_every),
-                                      self._disk, self._capture)
+                                      self._disk, self._capture_agreed)
         self._disk_state = DiskState(sm, self._snapshots.directories) if isinstance(sm, DiskStateMachine) else None
         self._incoming = IncomingDirectory(self._snapshots.directories)
         self._receiving = asyncio.Lock()
@@ -187,6 +195,9 @@ class RaftReplica(ReplicaCalls):
         self._removal = RemovalWatch(me, removal_path(self.folder, self.tablet_id), self._disk, lambda: self._running,
                                      self._trail.note)
         self._stalls = StallWatch(me, self._trail.note)
+        self._comparison = Comparison(me, outcomes_path(self.folder, self.tablet_id), self._disk, Versions(me, sm),
+                                      self, self._trail.note, is_on_disk=self._disk_state is not None)
+        self._has_versions = self._comparison.versions.is_checked
         self._executor: object = None       # held from start() until the files are closed
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
         """The same methods as blocking calls, for other threads."""
@@ -203,6 +214,7 @@ class RaftReplica(ReplicaCalls):
             LogLocked: The log is already open elsewhere.
             DiskError: A file cannot be read or written.
             InvalidArgument: The directory belongs to another replica, or a `DiskStateMachine` is ahead of the log.
+            StateDiverged: The state has an operation whose outcome differed from the majority's.
             ConnectionLost: The replica cannot listen on its address.
         """
         if self._life is not Life.NEW:
@@ -250,18 +262,18 @@ class RaftReplica(ReplicaCalls):
             if not self._loop.is_closed():      # See start().
                 await self._close_files()
             raise
+        self._serve(self._transport)
         self._run(member)
-        if self._life is Life.RUNNING:
-            self._serve(self._transport)
 
     def _serve(self, transport: object) -> None:
         """Start what the transport offers beyond the messages of Raft."""
         if isinstance(transport, KrpcTransport):
-            self._service = ClientService(self, transport)
-            self._read_index_of = self._service.read_index_of
+            self._service = ClientService(self, transport, self._admin.serve)
+            self._read_index_of, self._comparison.ask = self._service.read_index_of, self._service.compare
             self._spawn(self._removal.run(transport.committed_config_of, self._timing.election_timeout_us / 1e6))
         elif isinstance(transport, MemoryTransport):
-            transport.on_read_index, self._read_index_of = self.read_barrier, transport.read_index_of
+            transport.on_read_index, self._read_index_of = self._read_index, transport.read_index_of
+            transport.on_compare, self._comparison.ask = self._comparison.respond, transport.compare
         if self._tls is not None:
             self._spawn(_keep_fresh(self._tls))
 
@@ -298,6 +310,8 @@ class RaftReplica(ReplicaCalls):
             restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]
             if inspect.isawaitable(restored):
                 await restored
+        index = 0 if found.snapshot is None else found.snapshot.last.index
+        await self._comparison.open(index, max(index, self._disk_state.resumed_index if self._disk_state else 0))
 
     def _use(self, found: Found) -> Member:
         self._snapshots.use(found.log, self._loop, found.snapshot, found.first_index, found.bytes_after_snapshot)
@@ -311,19 +325,24 @@ class RaftReplica(ReplicaCalls):
             recovered = replace(recovered, commit_index=max(recovered.commit_index, on_disk.resumed_index))
 
         def applier_on(port: ReplicaLog) -> MachineApplier:
-            self._applier = MachineApplier(on_disk or self.machine, port, self._loop, applied=self._snapshots.index,
-                                    commits_until=found.recovered.commit_index, on_applied=self._applied,
-                                    on_failed=self._fail, requests=self._requests, may_cancel=on_disk is None)
+            self._applier = MachineApplier(
+                on_disk or self.machine, port, self._loop, applied=self._snapshots.index,
+                commits_until=found.recovered.commit_index, on_applied=self._applied, on_failed=self._fail,
+                requests=self._requests, witness=self._comparison,
+                on_disk_index=None if on_disk is None else on_disk.resumed_index)
             return self._applier
 
         self._member = member = Member(
             self.name, self.tablet_id, log=found.log, metadata=found.metadata, recovered=recovered,
             timing=self._timing, clock=clock, random=self._random or SystemRandom(), transport=self._transport,
             make_machine=applier_on, owner=_Events(self))
+        # A state on disk may have had contents before the first operation.
+        member.driver.copies_to_new_learners = on_disk is not None and self._has_snapshots
         self._copies = CopySender(
             snapshots=self._snapshots, send=self._transport.copy, progress_of=self._progress_of,
             done=lambda peer: member.driver.feed(CopyDone(peer)),
-            failed=self._failures.failed, start=self._spawn, retry_s=self._timing.election_timeout_us / 1e6)
+            failed=self._failures.failed, start=self._spawn, retry_s=self._timing.election_timeout_us / 1e6,
+            is_log_complete=not member.driver.copies_to_new_learners)
         return member
 
     def _run(self, member: Member) -> None:
@@ -333,6 +352,7 @@ class RaftReplica(ReplicaCalls):
                          + (f" and a vote for {state.voted_for}" if state.voted_for else "")
                          + f", last operation {state.terms.last}, commit index {state.commit_index}")
         self._config_changed(state.configs.active)
+        self._comparison.begin(member, self._applier)
         member.start()
         self._removal.resume(member)
         self._spawn(self._stalls.run(member, self._applier, lambda: self._running is member))
@@ -340,9 +360,22 @@ class RaftReplica(ReplicaCalls):
     def _received(self, sender: str, message: Any, call: object) -> None:
         """ports.Deliver. Messages that arrive while a snapshot is being installed are dropped."""
         if self._member is not None and self._life in (Life.STARTING, Life.RUNNING):
+            if not self._core.origin.admitted and self._is_premature(sender, message):
+                return
             if type(message) in RESPONSE_TYPES:
                 self._failures.heard(sender, message)
             self._member.driver.received(sender, message, call)
+
+    def _is_premature(self, sender: str, message: object) -> bool:
+        try:
+            if not is_premature(self._core, sender, message):
+                return False
+            if not isinstance(message, UpdateRequest):
+                self._failures.failed(sender, "the group cannot start, because this member and the peer were not "
+                                              "restored from the same backup")
+        except InvalidArgument as error:
+            self._fail(error)
+        return True
 
     def _connection(self, peer: str, up: bool) -> None:
         if self._member is not None and self._life in (Life.STARTING, Life.RUNNING):
@@ -390,6 +423,7 @@ class RaftReplica(ReplicaCalls):
             async with self._receiving:
                 await self._incoming.discard()
         await self._snapshots.quiet()
+        await self._comparison.close()
         await self._trail.written()
         await self._close_files(quietly=failed)
 
@@ -409,8 +443,21 @@ class RaftReplica(ReplicaCalls):
         """Stop the member, and fail all waiting callers."""
         if self._member is not None:
             self._applier.close()
+            self._comparison.end()
             self._member.end(why)
         self._watchers.wake()
+
+    async def serve_forever(self) -> None:
+        """Start the replica if necessary, and close it when this is cancelled. Raises `failure` if it fails."""
+        try:
+            if self._life is Life.NEW:
+                await self.start()
+            with contextlib.suppress(ReplicaClosed, ReplicaFailed):
+                await self._until(lambda: False)
+        finally:
+            await self.close()
+        if self.failure is not None:
+            raise self.failure
 
     async def __aenter__(self) -> RaftReplica:
         await self.start()
@@ -441,10 +488,21 @@ class RaftReplica(ReplicaCalls):
         Raises:
             Unsupported: The state machine does not support snapshots.
             DiskError: The snapshot cannot be written.
+            Timeout: No majority of the voters has confirmed an error of `apply()`.
         """
         self._require_running()
         check_restorable(self.machine)
         return await self._snapshots.take()
+
+    async def _capture_agreed(self) -> StateSnapshot:
+        await self._comparison.end_of_doubt()       # The applier could not be paused before.
+        snapshot = await self._capture()
+        try:
+            await self._comparison.before_snapshot(snapshot.last.index)
+        except BaseException:
+            self._snapshots.discard(snapshot.manifest)
+            raise
+        return snapshot
 
     async def _capture(self) -> StateSnapshot:
         """The state machine's current state, between two operations."""
@@ -495,8 +553,6 @@ class RaftReplica(ReplicaCalls):
         async with self._receiving:
             self._require_running()
             if is_part(data):
-                if self._key_provider is not None:
-                    raise Unsupported("an encrypted replica cannot receive the snapshot of a DiskStateMachine")
                 await self._incoming.add(data)
             else:
                 await self._install_snapshot(decode_snapshot(data))

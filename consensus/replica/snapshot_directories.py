@@ -6,6 +6,8 @@
 
 S1  A directory is durable and intact before the snapshot file names it, and does not change afterwards.
 S2  No file is held in memory.
+S3  An encrypted replica encrypts these files too. The manifest describes their plaintext. A state machine saves into,
+    and loads from, a directory of plaintext that exists only meanwhile.
 """
 from __future__ import annotations
 
@@ -20,36 +22,61 @@ from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadChecksum, DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs import Disk
+from kudu_storage.fs.files.encryption import FileCipher, apply_cipher, content_offset, new_file, read_at
+from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_writing
 
 _BLOCK_BYTES: Final = 1 * MIB
+_COPY_BYTES: Final = 4 * MIB
 _ADVICE: Final = "delete this member's directory and its state machine's files; the group then sends it a snapshot"
 
 
 class SnapshotDirectories:
     """The directories beside the snapshot file at `path`. All methods may raise DiskError."""
 
-    def __init__(self, path: str, disk: Disk) -> None:
-        self._path, self._disk = path, disk
+    def __init__(self, path: str, disk: Disk, *, is_plain: bool = False, advice: str = _ADVICE) -> None:
+        self._path, self._disk, self._is_plain, self._advice = path, disk, is_plain, advice
         self._parent, self._marker = os.path.dirname(path), f"{path}.loading"
 
     def path_of(self, name: str) -> str:
         return f"{self._path}.{name}"
 
+    def _key(self) -> DirectoryKey | None:
+        return None if self._is_plain else key_for_writing(self._parent)
+
+    def _plain(self) -> SnapshotDirectories:
+        return SnapshotDirectories(self._path, self._disk, is_plain=True)
+
     # -- saving --------------------------------------------------------------------------------------------------------
     def create(self) -> str:
         """Make an empty directory, and return its name."""
-        name = os.urandom(8).hex()
+        name = _new_name()
         self._disk.make_dir(self.path_of(name))
         return name
 
     def seal(self, name: str, machine_index: int) -> Manifest:
         """List and sync what the state machine has saved. Raises InvalidArgument if that is no copy of its state."""
-        with _as_disk_error(self.path_of(name)):
+        with _as_disk_error(self.path_of(name), self._advice):
             manifest = Manifest(name, machine_index, tuple(_listed(self.path_of(name))))
         if machine_index and not manifest.size_bytes:
             raise InvalidArgument("the state machine's save() wrote nothing into the directory that it was given")
+        if self._key() is not None:
+            manifest = self._plain().copy(manifest, self, _new_name())
+            self.remove(name)
         self.sync(manifest)
         return manifest
+
+    def copy(self, manifest: Manifest, to: SnapshotDirectories, name: str) -> Manifest:
+        """Copy a directory, which each side has in its own encryption. Raises CorruptionError."""
+        self.verify(manifest)
+        copy = manifest._replace(name=name)
+        try:
+            to.prepare(copy)
+            for offset in range(0, manifest.size_bytes, _COPY_BYTES):
+                to.write(copy, offset, memoryview(self.read(manifest, offset, _COPY_BYTES)))
+        except BaseException:
+            to.remove(name)
+            raise
+        return copy
 
     def sync(self, manifest: Manifest) -> None:
         root = self.path_of(manifest.name)
@@ -65,22 +92,23 @@ class SnapshotDirectories:
 
     def verify(self, manifest: Manifest) -> None:
         """Compare the files with their checksums. Raises CorruptionError."""
+        key = self._key()
         for entry in manifest.entries:
             path = os.path.join(self.path_of(manifest.name), entry.path)
-            with _as_disk_error(path):
-                if not entry.is_directory and _measured(path) != (entry.size_bytes, entry.crc):
+            with _as_disk_error(path, self._advice):
+                if not entry.is_directory and _measured(path, key) != (entry.size_bytes, entry.crc):
                     raise BadChecksum("this file of the snapshot is corrupt, or was changed after it was saved",
-                                      path=path, advice=_ADVICE)
+                                      path=path, advice=self._advice)
 
     # -- sending and receiving -----------------------------------------------------------------------------------------
     def read(self, manifest: Manifest, first: int, size_bytes: int) -> bytes:
         """Return a range of the concatenated files. Raises CorruptionError."""
-        parts = []
+        parts, key = [], self._key()
         for entry, offset, size in manifest.ranges(first, first + size_bytes):
             path = os.path.join(self.path_of(manifest.name), entry.path)
-            with _as_disk_error(path), open(path, "rb") as file:
-                file.seek(offset)
-                parts.append(file.read(size))
+            with _as_disk_error(path, self._advice), open(path, "rb") as file:
+                parts.append(read_at(file.fileno(), _cipher_of(file.fileno(), path, key), size,
+                                     content_offset(key) + offset))
             if len(parts[-1]) < size:
                 raise Truncated(f"this file of the snapshot has fewer than its {entry.size_bytes} bytes", path=path)
         return b"".join(parts)
@@ -88,24 +116,36 @@ class SnapshotDirectories:
     def prepare(self, manifest: Manifest) -> None:
         """Make the directory of another member's snapshot, with empty files."""
         self.remove(manifest.name)
-        root = self.path_of(manifest.name)
+        root, key = self.path_of(manifest.name), self._key()
         self._disk.make_dir(root)
         for entry in manifest.entries:
             path = os.path.join(root, entry.path.removesuffix("/"))
             if entry.is_directory:
                 self._disk.make_dir(path)
             else:
-                self._disk.close(self._disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
+                with self._opened(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
+                    if key is not None:
+                        self._disk.write(descriptor, new_file(key)[0], 0, path)
 
     def write(self, manifest: Manifest, first: int, data: memoryview) -> None:
         """Write a range of the concatenated files. The disk begins at once, so that the final sync is short."""
+        key = self._key()
         for entry, offset, size in manifest.ranges(first, first + len(data)):
             path = os.path.join(self.path_of(manifest.name), entry.path)
-            with self._opened(path, os.O_WRONLY) as descriptor:
-                self._disk.write_behind(descriptor, data[:size], offset, path)
+            with _as_disk_error(path, self._advice), self._opened(path, os.O_RDWR) as descriptor:
+                at = content_offset(key) + offset
+                stored = apply_cipher(_cipher_of(descriptor, path, key), data[:size], at)
+                self._disk.write_behind(descriptor, stored, at, path)
             data = data[size:]
 
     # -- loading -------------------------------------------------------------------------------------------------------
+    def readable(self, manifest: Manifest) -> str:
+        """Verify a directory, and return its name, or that of a decrypted copy. Raises CorruptionError."""
+        if self._key() is not None:
+            return self.copy(manifest, self._plain(), _new_name()).name
+        self.verify(manifest)
+        return manifest.name
+
     def is_loading(self) -> bool:
         return os.path.exists(self._marker)
 
@@ -138,6 +178,15 @@ class SnapshotDirectories:
             self._disk.close(descriptor)
 
 
+def _new_name() -> str:
+    return os.urandom(8).hex()
+
+
+def _cipher_of(descriptor: int, path: str, key: DirectoryKey | None) -> FileCipher | None:
+    """The key decides, and not the header, because the state machine's own files may be encrypted ones."""
+    return None if key is None else key.server_key.cipher_of(os.pread(descriptor, content_offset(key), 0), path)
+
+
 def _listed(directory: str, prefix: str = "") -> Iterator[Entry]:
     for found in sorted(os.scandir(directory), key=lambda found: found.name):
         if found.is_dir(follow_symlinks=False):
@@ -150,22 +199,23 @@ def _listed(directory: str, prefix: str = "") -> Iterator[Entry]:
                                   "a symbolic link", path=found.path)
 
 
-def _measured(path: str) -> tuple[int, int]:
-    """Return a file's size and its CRC-32C."""
+def _measured(path: str, key: DirectoryKey | None = None) -> tuple[int, int]:
+    """Return the size and the CRC-32C of a file's plaintext."""
     size_bytes = crc = 0
     with open(path, "rb", buffering=0) as file:
-        while block := file.read(_BLOCK_BYTES):
+        cipher = _cipher_of(file.fileno(), path, key)
+        while block := read_at(file.fileno(), cipher, _BLOCK_BYTES, content_offset(key) + size_bytes):
             size_bytes, crc = size_bytes + len(block), crc32c(block, crc)
     return size_bytes, crc
 
 
 @contextlib.contextmanager
-def _as_disk_error(path: str) -> Iterator[None]:
+def _as_disk_error(path: str, advice: str) -> Iterator[None]:
     try:
         yield
     except KuduStorageError:
         raise
     except FileNotFoundError:
-        raise Truncated("this file of the snapshot is missing", path=path, advice=_ADVICE) from None
+        raise Truncated("this file of the snapshot is missing", path=path, advice=advice) from None
     except OSError as error:
         raise DiskError(f"cannot read the snapshot: {error.strerror}", path=path) from error

@@ -40,19 +40,21 @@ class StallWatch:
             if not is_current():
                 return
             before, waiting = waiting, applier.applied + 1 if applier.committed > applier.applied else 0
-            self._count(waiting, is_same=0 < waiting == before)
+            self._count(waiting, applier, is_same=0 < waiting == before)
             if avoids_leading != (self._checks >= (_CHECKS_MAX if member.leader == self._me and not avoids_leading
                                                    else _FOLLOWERS_CHECKS_MAX)):
                 avoids_leading = not avoids_leading
                 member.driver.feed(AvoidLeading(avoids_leading))
 
-    def _count(self, waiting: int, *, is_same: bool) -> None:
+    def _count(self, waiting: int, applier: MachineApplier, *, is_same: bool) -> None:
         if self.stalled_s and not is_same:
             self._note(f"the state machine of {self._me} applies operations again")
         self._checks = self._checks + 1 if is_same else 0
         if self._checks == _CHECKS_MAX:
+            cause = "no majority of the voters has confirmed an outcome" if applier.awaits_peers \
+                else "apply() or a snapshot has not returned"
             text = (f"the state machine of {self._me} has not applied operation {waiting} within {self.stalled_s:g} s, "
-                    "because apply() or a snapshot has not returned")
+                    f"because {cause}")
             _log.warning("%s; until it does, this replica hands the leadership over to any member that can take it",
                          text)
             self._note(text)

@@ -30,7 +30,8 @@ class ReplicaStatus:
     leader's snapshot is replacing the log), "failed" or "closed". `leader` is None if no leader was heard from for an
     election timeout. `failures` has the last failure of each peer, on followers too. `is_removed` says that a peer has
     committed a config without this replica. `stalled_s` is 0 unless a committed operation has waited for the state
-    machine for 10 s or more. A stalled leader hands the leadership over.
+    machine for 10 s or more. A stalled leader hands the leadership over. Up to `agreed_index`, the outcomes of this
+    replica's operations are known to be the majority's.
     """
 
     name: str
@@ -53,6 +54,7 @@ class ReplicaStatus:
     failures: tuple[PeerFailure, ...] = ()
     is_removed: bool = False
     stalled_s: float = 0.0
+    agreed_index: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ M3  Files that cannot be used, as in the middle of a renewal, leave the earlier 
 """
 from __future__ import annotations
 
+import json
 import logging
 import os
 import ssl
@@ -176,9 +177,10 @@ class Tls:
             raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}")
 
     def _identity_of(self, certificate: bytes) -> Identity:
-        if self._is_member(certificate):
-            return Identity(MEMBER, "certificate")
-        return Identity(f"client {list(names_of(certificate))!r:.200}", "certificate")
+        """The principal lists the certificate's names, as JSON."""
+        names = list(names_of(certificate))
+        return Identity(MEMBER if self._is_member(certificate) else f"client {names!r:.200}", "certificate",
+                        json.dumps(names))
 
     def __repr__(self) -> str:
         return f"<Tls with the certificate {self._paths[0]}>"

@@ -6,6 +6,7 @@ Each group has a service of its own name. Numbers are little-endian.
     Query       payload
     ReadIndex   nothing
     Members     nothing; its outcome is a dict of their names and addresses (since release 0.5.0)
+    Admin       a command's name and its arguments, as plain data (replica/admin_service.py; since release 0.5.0)
     response    u64 log index | an outcome: one byte for its kind, and its data
 
 A Propose request is logged as it is, so that every member learns its id with its payload. The errors of a replica, such
@@ -27,6 +28,8 @@ _INDEX: Final = struct.Struct("<Q")
 _BYTES, _VALUE, _ERROR = b"b", b"v", b"e"
 # The outcome of a request that was not applied now, because the group may have forgotten an earlier attempt.
 STALE: Final = b"s"
+# The request at which each member hashes its state. It is always stale, so no release passes it to apply().
+CHECK_REQUEST: Final = REQUEST_HEADER.pack(REQUEST_PREFIX, b"state hash check", 0, 1, 0)
 
 
 class Methods(NamedTuple):
@@ -35,11 +38,16 @@ class Methods(NamedTuple):
     query: Method
     read_index: Method
     members: Method
+    admin: Method
+    compare: Method     # of another service, which is only for members (replica/comparison.py)
 
 
 def methods_of(tablet_id: str) -> Methods:
     service = f"kudu_storage.ReplicaService.{tablet_id}"
-    return Methods(service, *(Method(service, name) for name in ("Propose", "Query", "ReadIndex", "Members")))
+    propose, query, read_index, members, admin = (
+        Method(service, name) for name in ("Propose", "Query", "ReadIndex", "Members", "Admin"))
+    return Methods(service, propose, query, read_index, members, admin,
+                   Method(f"kudu_storage.MemberService.{tablet_id}", "Compare"))
 
 
 def result_outcome(result: object) -> bytes:

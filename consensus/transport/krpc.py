@@ -302,6 +302,14 @@ class KrpcTransport:
         outcome = await done
         return outcome if isinstance(outcome, Reply) else None
 
+    async def _call_quietly(self, peer: str, method: Method, payload: Payload, timeout_s: float) -> bytes:
+        """Like ask(), but raises RpcError, and does not report it to `on_failure`."""
+        done: asyncio.Future[Reply | RpcError] = self._loop.create_future()
+        self._peers.start_call(peer, method, payload, partial(_complete, done), timeout_s)
+        if isinstance(outcome := await done, Reply):
+            return bytes(outcome.message)
+        raise outcome
+
     def reply(self, call: IncomingCall, message: UpdateResponse | VoteResponse) -> None:
         """Respond to a delivered request. The response is dropped if the peer is gone."""
         if type(message) is UpdateResponse:

@@ -83,12 +83,19 @@ class MemoryNetwork:
 
     async def read_index(self, sender: str, leader: str, timeout_s: float) -> int | None:
         """Ask a leader for the index that a follower's read must wait for. Returns None if it does not tell."""
-        target = self._here.get(leader)
-        if target is not None and target.on_read_index is not None \
-                and not {(sender, leader), (leader, sender)} & self._blocked:
+        if (target := self._reachable(sender, leader)) is not None and target.on_read_index is not None:
             with contextlib.suppress(ReplicaError):
                 return await target.on_read_index(timeout_s)
         return None
+
+    async def _compare(self, sender: str, to: str, request: bytes) -> bytes:
+        if (target := self._reachable(sender, to)) is not None and target.on_compare is not None:
+            with contextlib.suppress(ReplicaError):
+                return await target.on_compare(request)
+        raise ConnectionLost(f"{to} cannot be reached")
+
+    def _reachable(self, sender: str, to: str) -> MemoryTransport | None:
+        return None if {(sender, to), (to, sender)} & self._blocked else self._here.get(to)
 
 
 class MemoryTransport:
@@ -100,6 +107,7 @@ class MemoryTransport:
         self._network = network
         self.on_copy: Callable[[bytes], Awaitable[None]] | None = None
         self.on_read_index: Callable[[float], Awaitable[int]] | None = None
+        self.on_compare: Callable[[bytes], Awaitable[bytes]] | None = None
         self.on_failure: Callable[[str, str], None] | None = None   # never called: a peer can only be gone
         self._deliver: Callable[[str, Any, object], None] | None = None
         self._on_connection: Callable[[str, bool], None] | None = None
@@ -134,6 +142,9 @@ class MemoryTransport:
 
     async def read_index_of(self, leader: str, timeout_s: float) -> int | None:
         return await self._network.read_index(self.me, leader, timeout_s)
+
+    async def compare(self, peer: str, request: bytes, timeout_s: float) -> bytes:
+        return await self._network._compare(self.me, peer, request)
 
     def take(self, sender: str, message: Any, call: object) -> None:
         if not self._arrived:

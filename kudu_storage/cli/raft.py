@@ -8,4 +8,4 @@ from kudu_storage.cli.plugged import PluggedGroup
 
 @click.group(cls=PluggedGroup)
 def raft() -> None:
-    """Inspect the Raft replicas of a state machine (consensus.RaftReplica)."""
+    """Operate and inspect a replicated state machine (consensus.RaftReplica)."""

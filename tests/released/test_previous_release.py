@@ -18,8 +18,10 @@ import kudu_storage
 pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
 PREVIOUS_RELEASE = "bda82e8d"       # 0.4.0
-# Test id -> reason. The only valid reason is that the test expects a wrong result, which has been corrected since.
-NO_LONGER_APPLY: dict[str, str] = {}
+# Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
+NO_LONGER_APPLY: dict[str, str] = {
+    "tests/unit/encryption/test_embedded_keys.py::test_a_state_machine_with_files_of_its_own_is_refused":
+        "a DiskStateMachine can have a key"}
 HARMLESS_SKIPS = {"permissions do not bind root"}
 
 HERE = Path(__file__).resolve().parent

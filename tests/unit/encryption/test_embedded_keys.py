@@ -21,13 +21,12 @@ from support.files.encryption import (
     reused_keystreams,
     write_rows,
 )
-from support.replicas.disk_machines import OnSqlite
 from support.replicas.replica_group import Group
 
 from kudu_storage import Log, Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.directories import Directories
-from kudu_storage.errors import InvalidArgument, LogLocked, MissingKey, Unsupported, ViewOutdated, WrongKey
+from kudu_storage.errors import InvalidArgument, LogLocked, MissingKey, ViewOutdated, WrongKey
 from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.files.encryption import stored_form
 from kudu_storage.fs.files.key_providers import ClusterKey
@@ -198,11 +197,6 @@ def test_replicas_with_different_keys_exchange_a_snapshot(tmp_path: Path) -> Non
     asyncio.run(story())
     assert any(call[0] == "open" and call[-1].endswith(b".incoming") for call in disk.calls())
     assert not writes_marker(disk) and not files_with_marker(tmp_path)
-
-
-def test_a_state_machine_with_files_of_its_own_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(Unsupported, match="DiskStateMachine"):
-        Group(tmp_path).make("a", sm=OnSqlite(tmp_path / "state"), key=KEY)
 
 
 def test_a_directory_stays_encrypted_under_each_name_while_its_instance_file_is_unreadable(tmp_path: Path) -> None:

@@ -1,10 +1,12 @@
 """Three RaftReplicas and their clients, under faults drawn from a seed: each request is applied once, linearizably.
 
 Each member is a process on a host of its own. Its state machine numbers the payloads, and a query returns the count.
+It rejects those that end with REJECTED. A fault can make it fail or hang on one member.
 """
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import os
 import random
@@ -17,6 +19,7 @@ import pytest
 from support.effort import tries
 from support.replicas.disk_machines import OnSqlite, OnSqliteInThread, OnTablet
 from support.rpc.dated_certificates import dated, rpc_flags
+from support.waiting import wait_until
 
 import consensus
 from consensus.replica import directory_transfer
@@ -26,7 +29,35 @@ from sim.history import History
 
 PEERS = {name: f"{name}:7000" for name in "abc"}
 FAULT_COUNT = 12
+REJECTED, NEW_KIND = b"rejected", b"new kind"
+_has_had_a_fault = []
 _running = []       # In a member's process, its replica.
+
+
+class Rejected(Exception):
+    pass
+
+
+class Faulty:
+    """`fault` is "error" for the next operation alone, "old code" for all of NEW_KIND, or "hang"."""
+
+    fault = None
+
+    def apply(self, op):
+        if self.fault == "hang":
+            return self._apply_late(op)
+        if self.fault == "error" or (self.fault == "old code" and op.payload.endswith(NEW_KIND)):
+            self.fault = self.fault if self.fault == "old code" else None
+            raise KeyError(op.index)
+        if op.payload.endswith(REJECTED):
+            raise Rejected
+        return super().apply(op)
+
+    async def _apply_late(self, op):
+        await asyncio.sleep(15)
+        self.fault = None
+        result = self.apply(op)
+        return await result if inspect.isawaitable(result) else result
 
 
 class InMemory(consensus.StateMachine):
@@ -50,7 +81,8 @@ class InMemory(consensus.StateMachine):
         return self.values
 
 
-MACHINES = {kind.__name__: kind for kind in (OnSqliteInThread, InMemory, OnSqlite, OnTablet)}
+MACHINES = {kind.__name__: type(kind.__name__, (Faulty, kind), {})
+            for kind in (OnSqliteInThread, InMemory, OnSqlite, OnTablet)}
 
 
 def tls_in(directory):
@@ -62,39 +94,64 @@ def tls_in(directory):
 
 def run_member(arguments):
     async def run():
-        async with consensus.RaftReplica(f"{disk}/raft", me=name, peers={**PEERS, name: "0.0.0.0:7000"},
-                                         sm=MACHINES[kind](f"{disk}/state/db"), tls=tls_in(certificates),
-                                         snapshot_every="16KiB", segment_size="16KiB", cache_size="4KiB") as replica:
-            _running.append(replica)
-            while replica.failure is None:
-                await asyncio.sleep(1)
-            raise replica.failure
+        machine = MACHINES[kind](f"{disk}/state/db")
+        machine.fault = fault or None
+        replica = consensus.RaftReplica(f"{disk}/raft", me=name, peers={**PEERS, name: "0.0.0.0:7000"}, sm=machine,
+                                        tls=tls_in(certificates), admin="all" if certificates else True,
+                                        snapshot_every="16KiB", segment_size="16KiB", cache_size="4KiB")
+        await replica.start()
+        _running.append(replica)
+        try:
+            await replica.serve_forever()
+        except consensus.StateDiverged:
+            if not _has_had_a_fault and not fault:
+                raise
+            await asyncio.Event().wait()
 
-    name, disk, kind, certificates = arguments
+    name, disk, kind, certificates, fault = arguments
     logging.basicConfig(level=logging.INFO, format="%(levelname).1s %(module)s] %(message)s")
     directory_transfer.PART_BYTES = 1 << (20 if kind == "OnTablet" else 15)
     os.makedirs(f"{disk}/state", exist_ok=True)
     asyncio.run(run())
 
 
-def final_payloads():
+def running():
     while not _running:
         time.sleep(0.1)
+    return _running[0]
+
+
+def set_fault(fault):
+    _has_had_a_fault.append(fault)
+    running().machine.fault = fault
+
+
+def has_recovered():
+    return running().machine.fault is None
+
+
+def has_diverged():
+    return isinstance(running().failure, consensus.StateDiverged)
+
+
+def final_payloads():
+    running()
     _running[0].threadsafe.query(timeout=120)
     return [payload[:8] for payload in _running[0].machine.payloads()]
 
 
 class Member:
     def __init__(self, name, kind, certificates):
+        self.name, self.certificates = name, certificates
         self.host = Machines.current.add_host(name)
         self.disk = self.host.add_disk("disk")
         self._arguments = [name, str(self.disk.path), kind, certificates]
         self.start()
 
-    def start(self):
+    def start(self, fault=""):
         if not self.host.is_up:
             self.host.power_on()
-        self.process = Machines.current.launcher.start(self.host, self._arguments, run_member)
+        self.process = Machines.current.launcher.start(self.host, [*self._arguments, fault], run_member)
 
     def crash(self, rng):
         assert self.process.is_alive, f"{self.host} has exited"
@@ -169,6 +226,53 @@ def lose_responses(members, rng):
             world.reset_connections(world.own_host, member.host)
 
 
+def until_it_has_diverged(member, rng):
+    """Then the cause is removed. A restart suffices, because the member has stored nothing of the operation."""
+    wait_until(lambda: member.process.call(has_diverged), f"{member.host} to notice that it differs", 120)
+    member.crash(rng)
+    member.start()
+
+
+def fail_alone(members, rng):
+    member = rng.choice(members)
+    note(f"apply() fails once on {member.host}")
+    member.process.call(set_fault, "error")
+    if rng.random() < 0.5:
+        rng.choice([partition, pause])(members, rng)
+    until_it_has_diverged(member, rng)
+
+
+def run_old_code(members, rng):
+    """Meanwhile another member restarts, which must not forget the outcomes that the old one has yet to compare."""
+    member, other = rng.sample(members, 2)
+    member.crash(rng)
+    time.sleep(rng.uniform(0, 3))
+    other.crash(rng)
+    other.start()
+    note(f"{member.host} starts with old code")
+    member.start("old code")
+    until_it_has_diverged(member, rng)
+
+
+def hang(members, rng):
+    member = rng.choice(members)
+    note(f"apply() hangs on {member.host}")
+    member.process.call(set_fault, "hang")
+    wait_until(lambda: member.process.call(has_recovered), deadline_s=120)
+
+
+def remove_and_return(members, rng):
+    member, certificates = rng.choice(members), members[0].certificates
+    member.crash(rng)
+    note(f"{member.name} is removed, returns, and is added again")
+    with consensus.connect(PEERS, tls=tls_in(certificates)) as client:
+        client.remove(member.name, timeout=120)
+        member.start()
+        time.sleep(rng.uniform(0, 6))
+        client.add(member.name, PEERS[member.name], timeout=120)
+        wait_until(lambda: all(one.is_voter and not one.problem for one in client.status().members), deadline_s=120)
+
+
 class Clients:
     def __init__(self, rng, tls):
         self._rng, self._tls = rng, tls
@@ -184,12 +288,17 @@ class Clients:
         while not self.is_over.is_set():
             is_add, timeout = rng.random() < 0.7, rng.choice([0.3, None, None])
             call = self.history.invoke(is_add, round(now() * 1e6))
+            end = rng.choice([REJECTED, NEW_KIND, b"", b"", b""])
             try:
-                result = await (client.apropose(b"%8d" % call + rng.randbytes(500), timeout) if is_add
+                result = await (client.apropose(b"%8d" % call + rng.randbytes(500) + end, timeout) if is_add
                                 else client.aquery(timeout=timeout, member=rng.choice("abc")))
                 self.history.applied(call, result, round(now() * 1e6))
+            except Rejected:
+                assert end == REJECTED
+                self.history.failed(call)
             except consensus.ResultUnavailable:
-                self.without_result.add(call)
+                if end != REJECTED:
+                    self.without_result.add(call)
             except consensus.Timeout as error:
                 assert timeout is not None
                 if not error.maybe_applied:
@@ -207,8 +316,9 @@ class Clients:
 
 
 def inject_faults(members, rng):
-    for fault in rng.choices([crash_at_work, crash_all, lose_state, partition, pause, lose_responses],
-                             [5, 2, 1, 2, 1, 1], k=FAULT_COUNT):
+    weights = {crash_at_work: 5, crash_all: 2, lose_state: 1, partition: 2, pause: 1, lose_responses: 1, fail_alone: 2,
+               run_old_code: 2, hang: 1, remove_and_return: 1}
+    for fault in rng.choices(list(weights), list(weights.values()), k=FAULT_COUNT):
         time.sleep(rng.uniform(0, 3))
         fault(members, rng)
 

@@ -1,0 +1,97 @@
+"""What a client's `status()` and `check()` report about a group. Pure."""
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class MemberStatus:
+    """One member's own view, as in `ReplicaStatus`. `problem` says what is wrong with it, or is None.
+
+    If it has not responded, only `name`, `address`, `is_voter` and `problem` are set.
+    """
+
+    name: str
+    address: str
+    is_voter: bool
+    problem: str | None
+    state: str | None = None
+    role: str | None = None
+    term: int | None = None
+    commit_index: int | None = None
+    applied_index: int | None = None
+    agreed_index: int | None = None
+    snapshot_index: int | None = None
+    code_version: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GroupStatus:
+    """The members of the newest Raft config that any of them has, and the one that leads."""
+
+    leader: str | None
+    members: tuple[MemberStatus, ...]
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether there is a leader, and no member has a problem."""
+        return self.leader is not None and not any(member.problem for member in self.members)
+
+
+@dataclass(frozen=True, slots=True)
+class StateCheck:
+    """The hashes of the members' states after operation `index`, and why the other members gave none."""
+
+    index: int
+    hashes: Mapping[str, str]
+    errors: Mapping[str, str]
+
+    @property
+    def differing(self) -> tuple[str, ...]:
+        """The members whose hash is not the most frequent one. If two hashes are equally frequent, it is all."""
+        ranked = Counter(self.hashes.values()).most_common(2)
+        is_tie = len(ranked) == 2 and ranked[0][1] == ranked[1][1]
+        return tuple(name for name, found in self.hashes.items() if is_tie or found != ranked[0][0])
+
+    @property
+    def is_consistent(self) -> bool:
+        """Whether every member gave a hash, and all are equal."""
+        return not self.errors and not self.differing
+
+
+def newest_of(views: Mapping[str, dict[str, Any] | Exception]) -> dict[str, Any] | None:
+    """Return the response that is to be believed: a leader's before all others, and then that of the newest config."""
+    return max((view for view in views.values() if isinstance(view, dict)), default=None,
+               key=lambda view: (view["term"] if _leads(view) else -1, view["config_index"]))
+
+
+def group_status(addresses: Mapping[str, str], views: Mapping[str, dict[str, Any] | Exception]) -> GroupStatus:
+    """Combine the responses, or errors, of the members at these addresses. Both are by name."""
+    newest = newest_of(views)
+    members = newest["members"] if newest else dict.fromkeys(addresses, ("", True))
+    found = []
+    for name, (_, is_voter) in members.items():
+        view = views[name]
+        own = {field.name: view[field.name] for field in fields(MemberStatus)[4:]} if isinstance(view, dict) else {}
+        found.append(MemberStatus(name, addresses[name], is_voter, _problem_of(name, view, newest), **own))
+    return GroupStatus(newest["name"] if newest and _leads(newest) else None, tuple(found))
+
+
+def _leads(view: dict[str, Any]) -> bool:
+    return bool(view["role"] == "leader" and view["leader"] == view["name"] and not view["is_removed"])
+
+
+def _problem_of(name: str, view: dict[str, Any] | Exception, newest: dict[str, Any] | None) -> str | None:
+    if isinstance(view, Exception) or newest is None:
+        return str(view)
+    problems = {
+        f"its address belongs to member {view['name']}": view["name"] != name,
+        "it belongs to another group with the same name": len({view["group_id"], newest["group_id"]} - {0}) > 1,
+        f"it is {view['state']}": view["state"] != "running",
+        "it was removed from the group": view["is_removed"],
+        f"its state machine has been stalled for {view['stalled_s']:g} s": view["stalled_s"],
+        "it knows no leader": view["leader"] is None}
+    return next((text for text, applies in problems.items() if applies), None)

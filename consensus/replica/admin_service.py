@@ -1,0 +1,158 @@
+"""Serves the commands with which a client operates a group (consensus/client/admin.py). Runs in the replica's loop."""
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.raft.configuration import MemberType
+from consensus.replica.directory_transfer import PART_BYTES
+from consensus.replica.snapshot_manager import Pin
+from consensus.replica.threads import in_thread
+from consensus.transport.client_wire import encode_response, error_outcome, result_outcome
+from kudu_storage.common.value_json import decode_value
+from kudu_storage.errors import InvalidArgument, NotFound, NotLeader, RequestDenied, Unsupported, WrongType
+from kudu_storage.rpc.services import Request
+
+if TYPE_CHECKING:
+    from consensus.replica.replica import RaftReplica
+
+_OPEN_COMMANDS: Final = ("status", "hash")
+_ADMIN_COMMANDS: Final = ("add", "remove", "transfer", "snapshot", "begin_backup", "read_backup", "end_backup")
+_BACKUP_IDLE_S: Final = 60.0
+_BACKUPS_MAX: Final = 4
+
+
+def checked_admins(admin: bool | str | Iterable[str], has_tls: bool) -> bool | tuple[str, ...]:
+    """Validate RaftReplica's argument `admin`."""
+    if isinstance(admin, bool):
+        if admin and has_tls:
+            raise InvalidArgument("with tls, admin must list the names in the administrators' certificates")
+        return admin
+    names = (admin,) if isinstance(admin, str) else tuple(admin) if isinstance(admin, Iterable) else ()
+    if not names or not all(isinstance(name, str) and name for name in names):
+        raise WrongType(f"admin must be True, False or a list of names, not {admin!r:.80}")
+    if not has_tls:
+        raise InvalidArgument("the names in admin cannot be verified without tls", advice="give tls, or admin=True")
+    return names
+
+
+class AdminService:
+    """Each command is the method of its name, with an underscore before it."""
+
+    def __init__(self, replica: RaftReplica, admins: bool | tuple[str, ...]) -> None:
+        self._replica, self._admins = replica, admins
+        self._backups: dict[str, tuple[Pin, asyncio.Timeout]] = {}
+
+    async def serve(self, request: Request) -> bytes:
+        try:
+            command, *arguments = decode_value(bytes(request.message))
+            if command in _ADMIN_COMMANDS:
+                self._authorize(request)
+            elif command not in _OPEN_COMMANDS:
+                raise Unsupported(f"this member does not know the command {command!r:.80}")
+            async with asyncio.timeout_at(request.deadline):
+                return encode_response(0, result_outcome(await getattr(self, f"_{command}")(*arguments)))
+        except Exception as error:      # The state machine's own errors are for the operator too.
+            return encode_response(0, error_outcome(error))
+
+    def _authorize(self, request: Request) -> None:
+        if not self._admins:
+            raise RequestDenied(f"member {self._replica.name} serves no commands that change or copy its group",
+                                reason="NOT_ADMIN", advice="start it with RaftReplica(admin=...)")
+        if self._admins is not True:
+            names = json.loads(request.peer.identity.principal)
+            if not any(fnmatchcase(name, pattern) for name in names for pattern in self._admins):
+                raise RequestDenied(f"none of the names {names!r:.200} in the client's certificate is among the "
+                                    f"administrators of member {self._replica.name}", reason="NOT_ADMIN")
+
+    async def _status(self) -> dict[str, Any]:
+        replica = self._replica
+        status = replica.status()
+        config = status.pending_config or status.config
+        members = {peer.peer_id: [replica._address_of(peer.peer_id), peer.member_type is MemberType.VOTER]
+                   for peer in config.peers}
+        fields = ("name", "state", "term", "leader", "commit_index", "applied_index", "agreed_index", "snapshot_index",
+                  "is_removed", "stalled_s")
+        return {**{field: getattr(status, field) for field in fields}, "role": status.role.name.lower(),
+                "code_version": replica._comparison.versions.own, "group_id": replica._core.origin.group_id,
+                "config_index": config.opid_index, "members": members}
+
+    async def _hash(self, index: int) -> str:
+        member = self._replica._require_running()
+        applier = self._replica._applier
+        await member.until_applied(index)
+        if index not in applier.hashes:
+            raise NotFound("the member has restarted, or loaded a snapshot, during the check", advice="try again")
+        if (found := applier.hashes[index]) is None:
+            raise Unsupported("the state machine has no state_hash()")
+        if isinstance(found, Exception):
+            raise found
+        return found
+
+    async def _add(self, name: str, address: str, learner: bool) -> None:
+        await self._replica.change_config(add={name: address}, learner=learner, timeout=None)
+
+    async def _remove(self, name: str) -> None:
+        replica = self._replica
+        if name == replica.name and replica.is_leader and len(replica._core.configs.active.voters) > 1:
+            raise NotLeader(leader=await self._transfer(None))      # The client repeats the command there.
+        plan = await replica.change_config(remove=[name], dry_run=True, timeout=None)
+        if len(plan.voters) - len(plan.silent) < plan.quorum:
+            raise RequestDenied(f"without {name} the group would have no majority, because there is no response from "
+                                f"{' and '.join(plan.silent)}", reason="NO_QUORUM")
+        await replica.change_config(remove=[name], timeout=None)
+
+    async def _transfer(self, to: str | None) -> str:
+        return (await self._replica.transfer_leadership(to, None)).leader
+
+    async def _snapshot(self) -> list[int]:
+        index = await self._replica.read_barrier(None, on_follower=True)
+        while (last := await self._replica.snapshot()).index < index:       # It has waited for an earlier one.
+            pass
+        return list(last)
+
+    # -- backups -------------------------------------------------------------------------------------------------------
+    async def _begin_backup(self, is_encrypted: bool) -> tuple[str, int]:
+        """Take and pin a snapshot. Returns a token for it, and the size of its file."""
+        if self._replica._key_provider is not None and not is_encrypted:
+            raise InvalidArgument(f"the files of member {self._replica.name} are encrypted, so a backup needs a key")
+        await self._snapshot()
+        if len(self._backups) >= _BACKUPS_MAX:
+            raise RequestDenied(f"the member is sending {_BACKUPS_MAX} backups already", advice="try again later")
+        token, pin = secrets.token_hex(16), await self._replica._snapshots.pin()
+        self._backups[token] = pin, asyncio.timeout(_BACKUP_IDLE_S)
+        self._replica._spawn(self._hold(token))
+        return token, len(pin.file)
+
+    async def _hold(self, token: str) -> None:
+        pin, idle = self._backups[token]
+        try:
+            async with idle:
+                await asyncio.Event().wait()
+        except TimeoutError:
+            pass
+        finally:
+            del self._backups[token]
+            self._replica._snapshots.unpin(pin)
+
+    async def _read_backup(self, token: str, offset: int) -> bytes:
+        """Return a part of the snapshot file, or behind its end a part of the concatenated files of its directory."""
+        pin = self._extend(token, _BACKUP_IDLE_S)
+        if offset < len(pin.file) or pin.manifest is None:
+            return pin.file[offset:offset + PART_BYTES]
+        return await in_thread(self._replica._snapshots.directories.read, pin.manifest, offset - len(pin.file),
+                               PART_BYTES)
+
+    async def _end_backup(self, token: str) -> None:
+        self._extend(token, 0.0)
+
+    def _extend(self, token: str, seconds: float) -> Pin:
+        if token not in self._backups or self._backups[token][1].expired():
+            raise NotFound("the member has restarted during the backup, or has waited too long for the client")
+        pin, idle = self._backups[token]
+        idle.reschedule(asyncio.get_running_loop().time() + seconds)
+        return pin
