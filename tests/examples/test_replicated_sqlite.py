@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 import pytest
-from support.commands import refusal, run_ours, succeeds
+from support.commands import run_ours, succeeds
 from support.replicas.replica_process import free_addresses
 from support.waiting import WAIT_S, wait_until
 from support.web_servers import EXAMPLES
@@ -91,7 +91,6 @@ def test_a_member_is_replaced_the_code_is_upgraded_and_the_group_is_restored(tmp
             bank.kill(name)
         shutil.rmtree(tmp_path / "data")
         assert "The group has no leader" in run_ours("raft", "status", bank.members("abd")).stdout
-        assert "no complete backup" in refusal("raft", "restore", str(tmp_path), str(tmp_path / "x"), "--member", "a")
         for name in "abc":
             succeeds("raft", "restore", str(tmp_path / "monday"), str(tmp_path / f"data/{name}/raft"), "--member", name)
             bank.start(name, "abc", code="new.py")

@@ -268,7 +268,7 @@ async def test_a_state_on_disk_has_encrypted_snapshots_and_backups_under_each_me
     consensus.restore(tmp_path / "backup", tmp_path / "new" / "a", me="a", key=OTHER_KEY, backup_key=KEY)
     async with Operated(tmp_path / "new", "a", OnSqlite, key=OTHER_KEY) as group:
         assert await group.replicas["a"].query() == 1
-    assert not [path for name in ("old/a", "old/b", "backup", "new/a") for path in files_with_the_secret(tmp_path / name)]
+    assert not any(files_with_the_secret(tmp_path / name) for name in ("old/a", "old/b", "backup", "new/a"))
     assert files_with_the_secret(tmp_path / "new"), "the state machine's own file shows that the search works"
 
 
