@@ -32,7 +32,7 @@ from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
 LONG_TIMEOUT_S: Final = 600.0       # for the calls that read an entire state
 _STATUS_S: Final = 2.0
 _PAUSE_S: Final = 0.1
-_PASSING: Final = ("CHANGE_PENDING", "NOT_READY", "TRANSFERRING")       # reasons of RequestDenied
+_PASSING: Final = ("CHANGE_PENDING", "TRANSFERRING")       # reasons of RequestDenied
 
 
 class AdminCalls:

@@ -25,7 +25,7 @@ from consensus.member.rounds import Call, fail_calls
 from consensus.member.waiters import Ask, completed
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
-from consensus.raft.inputs import Input, LogCut
+from consensus.raft.inputs import Input, LogCut, ReadBarrier
 from consensus.raft.refusals import Refusal
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
@@ -141,6 +141,12 @@ class Member(MemberBase):
         if not self.is_leader:
             raise self.not_leader()
         return await completed(self._reads.ask(), timeout, False)
+
+    def hurry_commit(self) -> None:
+        """If a leader's commit index is waiting for operations to carry it, send it now, in the requests of a read."""
+        lead = self.raft.state.leadership
+        if lead is not None and lead.send_commit_us is not None:
+            self.driver.feed(ReadBarrier(ReadGroup()))
 
     async def until_applied(self, index: int) -> None:
         """Wait until the state machine has applied `index`."""

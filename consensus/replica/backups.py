@@ -61,7 +61,8 @@ class NewDirectory:
         self._disk.make_dir(os.path.dirname(self._snapshot_path))       # Only one of two concurrent callers can.
         self._is_own = True
         instance_file = os.path.join(self._path, "instance")
-        write_instance(instance_file, Instance(uuid, stamp, provider and provider.generate()), disk=self._disk)
+        key = None if provider is None else provider.generate()
+        write_instance(instance_file, Instance(uuid, stamp, key), disk=self._disk)
         unlock([instance_file], provider)
 
     def finish(self, snapshot: StateSnapshot) -> Backup:

@@ -4,6 +4,8 @@
                 whether it is in doubt
     response    the responder, its group id, the versions that it knows, and its outcomes from that first operation on
 
+Both are JSON lists.
+
 C1  Up to `agreed_index`, this member's outcomes are those that count (outcomes.V1).
 C2  An own error, or a voter that differs, puts the member in doubt. It delivers no result until that is settled.
 C3  A member asks for the outcomes that a read, a snapshot or a doubt waits for, and for the rest once per heartbeat
@@ -16,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
@@ -25,12 +28,11 @@ from typing import Any, Final, Protocol
 from consensus.member.member import Member
 from consensus.raft.quorum import majority_size
 from consensus.replica.outcome_file import Stored, read_stored, write_stored
-from consensus.replica.outcomes import Outcomes, outcome_text, winner_of
+from consensus.replica.outcomes import UNKNOWN, Outcomes, outcome_text, winner_of
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.threads import in_thread
 from consensus.replica.versions import Versions
 from consensus.transport.names import uuid_of_name
-from kudu_storage.common.value_json import decode_value, encode_value
 from kudu_storage.errors import BadFrame, DiskError, NoSuchMethod, ReplicaClosed, RpcError, StateDiverged, Timeout
 from kudu_storage.fs import Disk
 
@@ -38,6 +40,7 @@ _log = logging.getLogger(__name__)
 _ERRORS_KEPT_MAX: Final = 65_536
 _ERRORS_SENT_MAX: Final = 8192
 _OLD_RELEASE_RETRY_S: Final = 10.0
+_MALFORMED: Final = ValueError, TypeError, OverflowError, RecursionError
 _FOR_EVER: Final = 1 << 62
 _RESTORE: Final = "delete this member's directory and its state machine's files, and start it again"
 Ask = Callable[[str, bytes, float], Awaitable[bytes]]       # (peer, request, timeout); raises RpcError
@@ -90,10 +93,10 @@ class Comparison:
         self.agreed_index = max(min(stored.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
         self._is_open = True
-        if self._is_on_disk:
-            await self.store()
-        elif not state_index:       # The first operation has an outcome only for a state on disk.
+        if not self._is_on_disk and not state_index:    # The first operation has an outcome only for a state on disk.
             self.record(1, None)
+        if self._is_on_disk or stored.diverged_index:
+            await self.store()
 
     def begin(self, member: Member, applier: MachineApplier) -> None:
         self._member, self._applier, self._peers = member, applier, {}
@@ -142,7 +145,8 @@ class Comparison:
             self._doubt(index)
 
     async def settle(self, *, waits: bool) -> None:
-        self._want(self._doubted_index)
+        self._need(self._doubted_index)
+        self._wake()        # A peer may be waiting for this outcome.
         if self._is_on_disk and self._own.indexes[-1:] == [self._own.last]:
             await self.store()      # outcome_file.F2
         if waits:
@@ -156,7 +160,7 @@ class Comparison:
         """Wait until the applied operations up to `index` are agreed on. Raises Timeout or ReplicaClosed."""
         if self.agreed_index < index:
             member = self._member
-            self._want(index)
+            self._need(index)
             await self._until(partial(self._is_agreed, index), timeout_s)
             if member is None or member is not self._member:
                 raise ReplicaClosed("the replica has stopped")
@@ -207,6 +211,12 @@ class Comparison:
         self._applier.set_in_doubt(self._doubted_index > self.agreed_index)
 
     # -- asking and responding -----------------------------------------------------------------------------------------
+    def _need(self, index: int) -> None:
+        if index > self._wanted_index:
+            self._want(index)
+            if self._member is not None and self.agreed_index < index:
+                self._member.hurry_commit()
+
     def _want(self, index: int) -> None:
         if (member := self._member) is None:
             return
@@ -251,11 +261,12 @@ class Comparison:
             peer.outcomes = Outcomes(_FOR_EVER, _FOR_EVER)
             self._learn({}, name)
             return _OLD_RELEASE_RETRY_S
-        except (RpcError, ValueError, TypeError):
+        except (RpcError, *_MALFORMED):
             peer.is_late = True
             return self._interval_s
         peer.is_late = peer.outcomes.last < first <= last
-        if (index := self._outcomes().first_difference(peer.outcomes, 0) or 0) > peer.warned_index:
+        index = self._outcomes().first_difference(peer.outcomes, 0) or 0
+        if index > peer.warned_index and UNKNOWN not in (self._own.at(index), peer.outcomes.at(index)):
             peer.warned_index = index
             text = (f"operation {index} {outcome_text(self._own.at(index))} on {self._me}, but "
                     f"{outcome_text(peer.outcomes.at(index))} on {name}")
@@ -271,7 +282,7 @@ class Comparison:
         try:
             speaker, (first, last, is_in_doubt) = self._decode(member, request)
             first, last = int(first), min(int(last), _FOR_EVER)
-        except (ValueError, TypeError, OverflowError) as error:
+        except _MALFORMED as error:
             raise BadFrame(f"cannot parse a request to compare outcomes: {error}") from None
         if (peer := self._peers.get(speaker)) is not None:
             peer.has_called = True
@@ -292,11 +303,11 @@ class Comparison:
         return self._encode(member, self._outcomes().part(first, _FOR_EVER, _ERRORS_SENT_MAX).plain())
 
     def _encode(self, member: Member, content: object) -> bytes:
-        return encode_value([self._me, member.raft.state.origin.group_id, self.versions.known, content])
+        return json.dumps([self._me, member.raft.state.origin.group_id, self.versions.known, content]).encode()
 
     def _decode(self, member: Member, message: bytes) -> tuple[str, Any]:
-        """Raises BadFrame, ValueError or TypeError."""
-        speaker, group_id, versions, content = decode_value(message)
+        """Raises BadFrame, or one of _MALFORMED."""
+        speaker, group_id, versions, content = json.loads(message)
         if member.raft.state.origin.conflicts_with(group_id):
             raise BadFrame("the member belongs to another group with the same name")
         self._learn({str(name): int(version) for name, version in dict(versions).items()}, str(speaker))
@@ -319,16 +330,18 @@ class Comparison:
     def _agreed_until(self, member: Member, own: Outcomes, index: int) -> int:
         """Return the end of a range of agreed operations that begins at `index`, or 0. Stops a member that differs."""
         voters, outcome, until = member.raft.state.configs.active.voters, own.at(index), own.last
+        if outcome == UNKNOWN:
+            return index
         votes, abstained_count, is_awaited = {}, 0, False
         for name in voters:
             peer = self._peers.get(name)
-            known = own if name == self._me else peer and peer.outcomes
+            known = own if name == self._me else None if peer is None else peer.outcomes
             if known is None and self.ask is None:
                 abstained_count += 1
             elif known is None or known.last < index:
                 is_awaited |= peer is None or not peer.is_late
-            elif index < known.first:
-                abstained_count, until = abstained_count + 1, min(until, known.first - 1)
+            elif index < known.first or known.at(index) == UNKNOWN:
+                abstained_count, until = abstained_count + 1, min(until, max(known.first - 1, index))
             else:
                 votes[name] = known.at(index)
                 difference = None if known is own else own.first_difference(known, index)

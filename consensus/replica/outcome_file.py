@@ -2,7 +2,7 @@
 
 F1  It is written before each own snapshot. So a file that ends before the snapshot predates one from a leader.
 F2  While a DiskStateMachine runs, the file `is_open`: each error is stored before the next operation is applied, so all
-    later operations that the state has were successes.
+    later operations that the state has were successes. Only its last one may have raised after it stored its index.
 """
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from consensus.member.metadata import make_directory
-from consensus.replica.outcomes import Outcomes
+from consensus.replica.outcomes import UNKNOWN, Outcomes
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.pb_container import replace_file
@@ -36,6 +36,8 @@ class Stored(NamedTuple):
         if last < snapshot_index or (last < state_index and not self.is_open):
             return Outcomes(state_index + 1, state_index)
         known = replace(self.outcomes, last=state_index).part(0, state_index)
+        if last < state_index:      # F2
+            known.add(state_index, UNKNOWN)
         return replace(known, first=min(known.first, state_index + 1))
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 SUCCESS: Final = ""
+UNKNOWN: Final = "?"        # The member abstains.
 _STATE_HASH: Final = "#"
 
 

@@ -408,9 +408,9 @@ class RaftReplica(ReplicaCalls):
             return
         self._trail.note("closed")
         self._life = Life.CLOSED
-        if self._service is not None:
-            self._service.close()
         await self._transport.stop()
+        if self._service is not None:       # Peers take a port without this service for that of an earlier release.
+            self._service.close()
         if self._installing is not None:
             await asyncio.wait([self._installing])
         self._end("the replica was closed")

@@ -17,7 +17,7 @@ import consensus
 from consensus import ReplicaFailed, RequestDenied, StateDiverged, Timeout
 from consensus.replica.apply_errors import is_deterministic
 from consensus.replica.outcome_file import Stored, read_stored
-from consensus.replica.outcomes import SUCCESS, Outcomes, winner_of
+from consensus.replica.outcomes import SUCCESS, UNKNOWN, Outcomes, winner_of
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, NoSuchMethod
 from kudu_storage.rpc.core.codes import RpcCode
 
@@ -209,6 +209,39 @@ async def test_a_state_on_disk_that_has_diverged_is_refused_until_it_is_deleted(
 
 
 @in_loop
+async def test_a_crash_after_an_error_that_has_stored_its_index_is_no_divergence(tmp_path):
+    class Recording(OnSqlite):
+        def apply(self, op):
+            super().apply(op)
+            raise KeyError(op.payload)
+
+    async with Members(tmp_path, kind=Recording) as group:
+        leader, follower = await group.leader_and_follower()
+        await group.level()
+        before = (path := tmp_path / follower.name / "outcomes" / follower.tablet_id).read_bytes()
+        await asyncio.gather(leader.propose(b"x"), return_exceptions=True)
+        await group.level()
+        await group.stop(follower.name)
+        path.write_bytes(before)
+        assert await (await group.start(follower.name)).query() == 1
+
+
+@in_loop
+async def test_a_member_that_had_diverged_in_memory_accepts_a_leaders_snapshot(tmp_path):
+    async with Members(tmp_path, segment_size="16KiB", cache_size="4KiB") as group:
+        leader, follower = await group.leader_and_follower()
+        follower.machine.fails.add(b"x")
+        await leader.propose(b"x")
+        await group.stopped(follower)
+        await group.stop(follower.name)
+        for _ in range(12):
+            await leader.propose(random.randbytes(5000).hex().encode())
+            await leader.snapshot()
+        restarted = await group.start(follower.name)
+        assert len(await restarted.query()) == 13 and restarted.status().snapshot_index
+
+
+@in_loop
 async def test_an_initial_member_whose_database_differs_from_the_others_is_refused(tmp_path):
     group = Members(tmp_path, kind=Hashed)
     group.machine("b").db.execute("insert into ops values (null, 0, ?)", [b"from before"])
@@ -335,7 +368,7 @@ def test_the_first_difference_is_that_of_a_comparison_one_by_one():
 
 def test_stored_outcomes_vouch_only_for_operations_that_this_release_has_applied():
     known = Outcomes(1, 10, [4, 10], ["A", "B"])
-    assert Stored(known, is_open=True).outcomes_until(5, 20) == Outcomes(1, 20, [4, 10], ["A", "B"])
+    assert Stored(known, is_open=True).outcomes_until(5, 20) == Outcomes(1, 20, [4, 10, 20], ["A", "B", UNKNOWN])
     assert Stored(known).outcomes_until(5, 9) == Outcomes(1, 9, [4], ["A"])
     assert Stored(known).outcomes_until(5, 20) == Outcomes(21, 20), "an earlier release has run since the close"
     assert Stored(known, is_open=True).outcomes_until(15, 15) == Outcomes(16, 15), "a leader has sent a snapshot"
