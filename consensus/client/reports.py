@@ -63,7 +63,7 @@ class StateCheck:
 
 
 def newest_of(views: Mapping[str, dict[str, Any] | Exception]) -> dict[str, Any] | None:
-    """Return the response that is to be believed: a leader's before all others, and then that of the newest config."""
+    """Return the newest leader's response, or else the one with the newest config."""
     return max((view for view in views.values() if isinstance(view, dict)), default=None,
                key=lambda view: (view["term"] if _leads(view) else -1, view["config_index"]))
 

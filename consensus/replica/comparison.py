@@ -6,7 +6,7 @@
 
 Both are JSON lists.
 
-C1  Up to `agreed_index`, this member's outcomes are those that count (outcomes.V1).
+C1  Up to `agreed_index`, this member's outcomes are those that count (replica/outcomes.V1).
 C2  An own error, or a voter that differs, puts the member in doubt. It delivers no result until that is settled.
 C3  A member asks for the outcomes that a read, a snapshot or a doubt waits for, and for the rest once per heartbeat
     interval. Raft's own responses cannot carry them, because they are sent before the operations are applied.

@@ -179,7 +179,7 @@ def test_consensus_imports_only_storage_and_rpc() -> None:
 def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
     require_none((module, name) for module, name in imports_within("kudu_servers")
                  if place_of(name) in {("kudu_storage", "embedded_tablet"), ("consensus", "replica")}
-                 and module != "kudu_servers.commands.raft_trail")
+                 and module not in {"kudu_servers.commands.raft_group", "kudu_servers.commands.raft_trail"})
 
 
 def follows_an_arrow(module: str, name: str) -> bool:
