@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final
 
 from consensus.client.background import run_blocking
-from consensus.client.reports import GroupStatus, StateCheck, group_status, newest_of
+from consensus.client.reports import GroupStatus, MemberStatus, StateCheck, error_text, group_status, newest_of
 from consensus.client.session import Session
 from consensus.member.timeouts import seconds_of
 from consensus.replica._calls import TIMEOUT_S
@@ -90,31 +90,38 @@ class AdminCalls:
 
     async def aadd(self, name: str, address: str, *, learner: bool = False, timeout: float | None = TIMEOUT_S) -> None:
         """Like `add()`, for asyncio."""
-        await self._at(None, timeout, "add", name, address, bool(learner))
+        async with _limited(timeout) as causes:
+            await self._at(None, causes, "add", name, address, bool(learner))
 
     async def aremove(self, name: str, timeout: float | None = TIMEOUT_S) -> None:
         """Like `remove()`, for asyncio."""
-        await self._at(None, timeout, "remove", name)
+        async with _limited(timeout) as causes:
+            status, _ = await self._find(name, causes)
+            if [member.name for member in status.members if member.is_voter] == [name]:
+                raise RequestDenied(f"{name} is the group's only voter", reason="NO_QUORUM")
+            if status.leader == name:
+                await self._transfer(None, causes)
+            await self._at(None, causes, "remove", name)
 
     async def atransfer(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> str:
         """Like `transfer()`, for asyncio."""
-        return str((await self._at(None, timeout, "transfer", to))[1])
+        async with _limited(timeout) as causes:
+            return await self._transfer(to, causes)
 
     async def asnapshot(self, member: str | None = None, timeout: float | None = LONG_TIMEOUT_S) -> OpId:
         """Like `snapshot()`, for asyncio."""
-        return OpId(*(await self._at(member, timeout, "snapshot"))[1])
+        async with _limited(timeout) as causes:
+            return OpId(*(await self._at(member, causes, "snapshot"))[1])
 
     async def acheck(self, timeout: float | None = LONG_TIMEOUT_S) -> StateCheck:
         """Like `check()`, for asyncio."""
-        session, seconds = self._session(), seconds_of(timeout)
-        members = (await self.astatus()).members
-        errors = {member.name: member.problem or "" for member in members if member.state is None}
-        if len(errors) == len(members):
-            raise Timeout(f"no member responds: {members[0].name}: {members[0].problem}", maybe_applied=False)
-        asked = {member.name: member.address for member in members if member.name not in errors}
-        index = await session.mark_check(seconds)
-        found = await self._ask_each(asked, seconds, "hash", index)
-        errors |= {name: _text_of(error) for name, error in found.items() if isinstance(error, Exception)}
+        async with _limited(timeout) as causes:
+            status, leader = await self._find(None, causes)
+            index = await self._session().mark_check(leader.address)
+        errors = {one.name: one.problem for one in status.members if one.problem}
+        asked = {one.name: one.address for one in status.members if one.name not in errors}
+        found = await self._ask_each(asked, seconds_of(timeout), "hash", index)
+        errors |= {name: error_text(error) for name, error in found.items() if isinstance(error, Exception)}
         return StateCheck(index, {name: value for name, value in found.items() if name not in errors}, errors)
 
     async def abackup(self, path: str | os.PathLike[str], *, member: str | None = None, key: bytes | None = None,
@@ -133,7 +140,8 @@ class AdminCalls:
         session, new = self._session(), NewDirectory(path, tablet_id_of(self._group))
         try:
             await in_thread(new.create, f"a backup of the group {self._group}", provider)
-            address, (token, file_bytes) = await self._at(member, timeout, "begin_backup", provider is not None)
+            async with _limited(timeout) as causes:
+                address, (token, file_bytes) = await self._at(member, causes, "begin_backup", provider is not None)
             file = bytearray()
             while len(file) < file_bytes:
                 file += await read(len(file))
@@ -149,33 +157,52 @@ class AdminCalls:
         finally:
             await in_thread(new.discard)
 
-    async def _at(self, member: str | None, timeout: float | None, *command: Any) -> tuple[str, Any]:
+    async def _transfer(self, to: str | None, causes: list[str]) -> str:
+        """A successor must first have applied what is committed now, or writes would wait for its state machine."""
+        _, leader = await self._find(None, causes)
+        while to != leader.name:
+            status, _ = await self._find(to, causes)
+            others = [one for one in status.members if one.name == to or (to is None and one.name != leader.name)]
+            if not any(one.is_voter for one in others):
+                raise RequestDenied(f"{to} is not a voter" if to else "there is no other voter", reason="NOT_A_VOTER")
+            if ready := [one.name for one in others if one.is_voter and not one.problem
+                         and (one.applied_index or 0) >= (leader.commit_index or 0)]:
+                to = ready[0]
+                break
+            causes[:] = [f"{one.name}: {one.problem or 'it has not applied all operations yet'}" for one in others]
+            await asyncio.sleep(_PAUSE_S)
+        return str((await self._at(None, causes, "transfer", to))[1])
+
+    async def _at(self, member: str | None, causes: list[str], *command: Any) -> tuple[str, Any]:
         """Run a command on a member, or on whichever leads. Returns its address and the result."""
-        causes: list[str] = []
-        async with _limited(timeout, causes):
-            while True:
-                status = await self.astatus()
-                found = {one.name: one for one in status.members}
-                if member is not None and member not in found:
-                    raise InvalidArgument(f"there is no member named {member!r:.80}", advice=", ".join(found))
-                if (name := member or status.leader) is None:
-                    causes[:] = ["the group has no leader", *(f"{one.name}: {one.problem}" for one in status.members)]
-                else:
-                    causes[:] = [f"{name} has not completed it"]
-                    try:
-                        return found[name].address, await self._session().command(found[name].address, None, *command)
-                    except (NotLeader, RequestDenied) as error:
-                        if isinstance(error, RequestDenied) and error.reason not in _PASSING:
-                            raise
-                        causes[:] = [error.detail]
-                await asyncio.sleep(_PAUSE_S)
+        while True:
+            _, found = await self._find(member, causes)
+            causes[:] = [f"{found.name} has not completed it"]
+            try:
+                return found.address, await self._session().command(found.address, None, *command)
+            except (NotLeader, RequestDenied) as error:
+                if isinstance(error, RequestDenied) and error.reason not in _PASSING:
+                    raise
+                causes[:] = [error.detail]
+            await asyncio.sleep(_PAUSE_S)
+
+    async def _find(self, member: str | None, causes: list[str]) -> tuple[GroupStatus, MemberStatus]:
+        """Wait for a leader. Returns the status of the group, and that of this member or else of the leader."""
+        while (status := await self.astatus()).leader is None:
+            causes[:] = ["the group has no leader", *(f"{one.name}: {one.problem}" for one in status.members
+                                                      if one.problem)]
+            await asyncio.sleep(_PAUSE_S)
+        found = {one.name: one for one in status.members}
+        if member is not None and member not in found:
+            raise InvalidArgument(f"there is no member named {member!r:.80}", advice=", ".join(found))
+        return status, found[member or status.leader]
 
     async def _views(self, timeout: float | None) -> tuple[dict[str, str], dict[str, Any]]:
         """Return the addresses of the listed members and of those that they name, and the status or error of each."""
         addresses, views = dict(self._peers), dict[str, Any]()
         while unasked := {name: address for name, address in addresses.items() if name not in views}:
             views |= await self._ask_each(unasked, timeout, "status")
-            for name, (address, _) in (newest_of(views) or {}).get("members", {}).items():
+            for name, (address, *_) in (newest_of(views) or {}).get("members", {}).items():
                 addresses.setdefault(name, address)
         errors = list(views.values())
         if all(isinstance(error, AuthenticationRefused | NotFound) for error in errors):
@@ -190,15 +217,13 @@ class AdminCalls:
 
 
 @contextlib.asynccontextmanager
-async def _limited(timeout: float | None, causes: list[str]) -> AsyncIterator[None]:
+async def _limited(timeout: float | None) -> AsyncIterator[list[str]]:
+    """Yield a list for what the block is waiting for, which a Timeout then tells."""
+    causes: list[str] = []
     try:
         async with (limit := asyncio.timeout(seconds := seconds_of(timeout))):
-            yield
+            yield causes
     except TimeoutError:
         if not limit.expired():
             raise
         raise Timeout("; ".join([f"the command did not complete within {seconds:g} s", *causes])) from None
-
-
-def _text_of(error: Exception) -> str:
-    return str(error) if type(error).__module__.startswith("kudu_storage") else f"{type(error).__name__}: {error}"

@@ -6,6 +6,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
+from kudu_storage.errors import RpcError
+
+View = dict[str, Any]       # a member's response to the command "status"
+Views = Mapping[str, View | Exception]
+
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
@@ -30,7 +35,10 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class GroupStatus:
-    """The members of the newest Raft config that any of them has, and the one that leads."""
+    """The members of the newest Raft config that any of them has, and the one that leads.
+
+    It also has any listed member that belongs to another group. If half of them do, there is no `leader`.
+    """
 
     leader: str | None
     members: tuple[MemberStatus, ...]
@@ -62,36 +70,54 @@ class StateCheck:
         return not self.errors and not self.differing
 
 
-def newest_of(views: Mapping[str, dict[str, Any] | Exception]) -> dict[str, Any] | None:
-    """Return the newest leader's response, or else the one with the newest config."""
-    return max((view for view in views.values() if isinstance(view, dict)), default=None,
-               key=lambda view: (view["term"] if _leads(view) else -1, view["config_index"]))
+def newest_of(views: Views) -> View | None:
+    """Return the newest leader's response, or else the one with the newest config, of the group that most belong to."""
+    found = [view for view in views.values() if isinstance(view, dict)]
+    sizes = Counter(view["group_id"] for view in found if view["group_id"])
+    return max(found, default=None, key=lambda view: (
+        sizes[view["group_id"]], view["term"] if _leads(view) else -1, view["config_index"]))
 
 
-def group_status(addresses: Mapping[str, str], views: Mapping[str, dict[str, Any] | Exception]) -> GroupStatus:
+def group_status(addresses: Mapping[str, str], views: Views) -> GroupStatus:
     """Combine the responses, or errors, of the members at these addresses. Both are by name."""
     newest = newest_of(views)
-    members = newest["members"] if newest else dict.fromkeys(addresses, ("", True))
+    members = dict(newest["members"]) if newest else dict.fromkeys(addresses, ("", True, False))
+    foreign = [name for name, view in views.items() if _is_foreign(view, newest)]
+    members |= {name: ("", False, False) for name in foreign if name not in members}
     found = []
-    for name, (_, is_voter) in members.items():
+    for name, (_, is_voter, is_joining) in members.items():
         view = views[name]
         own = {field.name: view[field.name] for field in fields(MemberStatus)[4:]} if isinstance(view, dict) else {}
-        found.append(MemberStatus(name, addresses[name], is_voter, _problem_of(name, view, newest), **own))
-    return GroupStatus(newest["name"] if newest and _leads(newest) else None, tuple(found))
+        found.append(MemberStatus(name, addresses[name], is_voter, _problem_of(name, views, newest, is_joining), **own))
+    is_ambiguous = 0 < sum(isinstance(view, dict) for view in views.values()) <= 2 * len(foreign)
+    return GroupStatus(newest["name"] if newest and _leads(newest) and not is_ambiguous else None, tuple(found))
 
 
-def _leads(view: dict[str, Any]) -> bool:
+def error_text(error: Exception) -> str:
+    return error.detail if isinstance(error, RpcError) else str(error)
+
+
+def _leads(view: View) -> bool:
     return bool(view["role"] == "leader" and view["leader"] == view["name"] and not view["is_removed"])
 
 
-def _problem_of(name: str, view: dict[str, Any] | Exception, newest: dict[str, Any] | None) -> str | None:
-    if isinstance(view, Exception) or newest is None:
-        return str(view)
+def _is_foreign(view: View | Exception, newest: View | None) -> bool:
+    return isinstance(view, dict) and newest is not None and len({view["group_id"], newest["group_id"]} - {0}) > 1
+
+
+def _problem_of(name: str, views: Views, newest: View | None, is_joining: bool) -> str | None:
+    if isinstance(view := views[name], Exception):
+        return error_text(view)
+    of_other_backups = [other["name"] for other in views.values()
+                        if isinstance(other, dict) and other["is_new"] and other["backup"] != view["backup"]]
     problems = {
         f"its address belongs to member {view['name']}": view["name"] != name,
-        "it belongs to another group with the same name": len({view["group_id"], newest["group_id"]} - {0}) > 1,
+        "it belongs to another group with the same name": _is_foreign(view, newest),
+        f"it was not restored from the same backup as {' and '.join(of_other_backups)}":
+            view["is_new"] and of_other_backups,
         f"it is {view['state']}": view["state"] != "running",
         "it was removed from the group": view["is_removed"],
         f"its state machine has been stalled for {view['stalled_s']:g} s": view["stalled_s"],
-        "it knows no leader": view["leader"] is None}
+        "it knows no leader": view["leader"] is None,
+        "it has not caught up yet": is_joining}
     return next((text for text, applies in problems.items() if applies), None)

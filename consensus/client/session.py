@@ -129,9 +129,10 @@ class Session:
             for query in attempts.queries.values():
                 _abandon(query)
 
-    async def mark_check(self, timeout: float | None) -> int:
+    async def mark_check(self, leader_address: str) -> int:
         """Replicate the request at which the members hash their states, and return its index."""
-        attempts = _Attempts(timeout, self._loop.time())
+        attempts, self._leader = _Attempts(None, self._loop.time()), leader_address
+        self._addresses = list(dict.fromkeys([*self._addresses, leader_address]))
         await self._call(self._methods.propose, CHECK_REQUEST, attempts)
         return attempts.index
 

@@ -9,12 +9,22 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.raft.configuration import MemberType
+from consensus.raft.quorum import majority_size
+from consensus.replica.backups import backup_of
 from consensus.replica.directory_transfer import PART_BYTES
 from consensus.replica.snapshot_manager import Pin
 from consensus.replica.threads import in_thread
 from consensus.transport.client_wire import encode_response, error_outcome, result_outcome
 from kudu_storage.common.value_json import decode_value
-from kudu_storage.errors import InvalidArgument, NotFound, NotLeader, RequestDenied, Unsupported, WrongType
+from kudu_storage.errors import (
+    InvalidArgument,
+    KuduStorageError,
+    NotFound,
+    ReplicaError,
+    RequestDenied,
+    Unsupported,
+    WrongType,
+)
 from kudu_storage.rpc.services import Request
 
 if TYPE_CHECKING:
@@ -56,8 +66,11 @@ class AdminService:
                 raise Unsupported(f"this member does not know the command {command!r:.80}")
             async with asyncio.timeout_at(request.deadline):
                 return encode_response(0, result_outcome(await getattr(self, f"_{command}")(*arguments)))
-        except Exception as error:      # The state machine's own errors are for the operator too.
+        except KuduStorageError as error:
             return encode_response(0, error_outcome(error))
+        except Exception as error:      # The state machine's own errors are for the operator too.
+            return encode_response(0, error_outcome(ReplicaError(
+                f"the command failed on member {self._replica.name}: {type(error).__name__}: {error}")))
 
     def _authorize(self, request: Request) -> None:
         if not self._admins:
@@ -72,13 +85,14 @@ class AdminService:
     async def _status(self) -> dict[str, Any]:
         replica = self._replica
         status = replica.status()
-        config = status.pending_config or status.config
-        members = {peer.peer_id: [replica._address_of(peer.peer_id), peer.member_type is MemberType.VOTER]
+        config, origin = status.pending_config or status.config, replica._core.origin
+        members = {peer.peer_id: [replica._address_of(peer.peer_id), peer.member_type is MemberType.VOTER, peer.promote]
                    for peer in config.peers}
         fields = ("name", "state", "term", "leader", "commit_index", "applied_index", "agreed_index", "snapshot_index",
                   "is_removed", "stalled_s")
         return {**{field: getattr(status, field) for field in fields}, "role": status.role.name.lower(),
-                "code_version": replica._comparison.versions.own, "group_id": replica._core.origin.group_id,
+                "code_version": replica._comparison.versions.own, "group_id": origin.group_id,
+                "is_new": not origin.admitted, "backup": backup_of(origin.incarnation),
                 "config_index": config.opid_index, "members": members}
 
     async def _hash(self, index: int) -> str:
@@ -98,13 +112,25 @@ class AdminService:
 
     async def _remove(self, name: str) -> None:
         replica = self._replica
-        if name == replica.name and replica.is_leader and len(replica._core.configs.active.voters) > 1:
-            raise NotLeader(leader=await self._transfer(None))      # The client repeats the command there.
-        plan = await replica.change_config(remove=[name], dry_run=True, timeout=None)
-        if len(plan.voters) - len(plan.silent) < plan.quorum:
-            raise RequestDenied(f"without {name} the group would have no majority, because there is no response from "
-                                f"{' and '.join(plan.silent)}", reason="NO_QUORUM")
+        await replica.change_config(remove=[name], dry_run=True, timeout=None)
+        if name in replica._core.configs.active.voters:
+            await self._hear_from_majority_without(name)
         await replica.change_config(remove=[name], timeout=None)
+
+    async def _hear_from_majority_without(self, name: str) -> None:
+        """Only new responses count, because a voter may have just failed."""
+        replica, clock = self._replica, asyncio.get_running_loop().time
+        voters, begun_s = set(replica._core.configs.active.voters) - {name}, clock()
+        while True:
+            await replica._read_index(None)
+            waited_s = clock() - begun_s
+            silent = voters & {peer.name for peer in replica.status().peers if peer.silent_s > waited_s}
+            if len(voters - silent) >= majority_size(len(voters)):
+                return
+            if waited_s > replica._timing.election_timeout_us / 1e6:
+                raise RequestDenied(f"without {name} the group would have no majority, because there is no response "
+                                    f"from {' and '.join(sorted(silent))}", reason="NO_QUORUM")
+            await asyncio.sleep(replica._timing.heartbeat_us / 8e6)
 
     async def _transfer(self, to: str | None) -> str:
         return (await self._replica.transfer_leadership(to, None)).leader

@@ -148,9 +148,9 @@ def restored_origin(snapshot: StateSnapshot) -> Origin:
 
 def is_premature(state: State, sender: str, message: object) -> bool:
     """Return whether a member that is not admitted yet must ignore a message. Raises InvalidArgument if it is wrong."""
-    own = _backup_of(state.origin.incarnation)
+    own = backup_of(state.origin.incarnation)
     if isinstance(message, VoteRequest | VoteResponse):
-        return state.probe is not None and bool(message.incarnation) and _backup_of(message.incarnation) != own
+        return state.probe is not None and bool(message.incarnation) and backup_of(message.incarnation) != own
     if own is None or not isinstance(message, UpdateRequest):
         return False
     if state.probe is None or state.probe.settled:
@@ -160,5 +160,6 @@ def is_premature(state: State, sender: str, message: object) -> bool:
     return True
 
 
-def _backup_of(incarnation: int) -> int | None:
+def backup_of(incarnation: int) -> int | None:
+    """Return what identifies the backup that a directory was restored from, or None."""
     return None if incarnation & 1 or not incarnation else incarnation & _TAG_MASK

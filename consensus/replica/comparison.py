@@ -361,6 +361,8 @@ class Comparison:
         self._diverged_index = index
         advice = "to start a group from an existing state, start its member alone and add the others" if index == 1 \
             else f"remove the cause, then {_RESTORE}"
+        if (newest := max(self.versions.known.get(name, 0) for name in winners)) > self.versions.own:
+            advice = f"upgrade this member from code version {self.versions.own} to {newest}, and start it again"
         self._host._fail(StateDiverged(
             f"operation {index} {outcome_text(outcome)} on this member, but {outcome_text(winner)} on "
             f"{' and '.join(winners)}", index=index, advice=advice))

@@ -38,5 +38,6 @@ class Versions:
         older = [f"{name} has {version}" for name in voters if (version := self.known.get(name, 0)) < needed]
         if not older:
             return None
+        advice = "upgrade all voters first" + (", or correct the operation" if needed > self.own else "")
         return RequestDenied(f"the operation needs code version {needed}, but {' and '.join(older)}",
-                             reason="OLD_VERSION", advice="upgrade all voters first")
+                             reason="OLD_VERSION", advice=advice)

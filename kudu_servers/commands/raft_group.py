@@ -154,7 +154,8 @@ def backup(client: ReplicaClient, timeout: float, out: str, member: str | None, 
         warn_if_default(provider)
     found = run_blocking(client._back_up(directory(out, "OUT must be the path of a directory"), member, provider,
                                          timeout))
-    click.echo(f"Backed up and verified {human_bytes(found.size_bytes)} up to operation {found.last}: {found.path}")
+    click.echo(f"Backed up {human_bytes(found.size_bytes)} up to operation {found.last}, and verified the files: "
+               f"{found.path}")
 
 
 @click.command("restore", cls=FlagCommand)

@@ -10,6 +10,7 @@ import pytest
 from support.commands import run_ours
 from support.replicas.disk_machines import OnSqlite
 from support.replicas.replica_group import TIMING, Group, Register
+from support.replicas.replica_process import free_addresses
 from support.rpc.dated_certificates import dated, rpc_flags
 from support.waiting import in_loop, until, until_result
 
@@ -55,8 +56,7 @@ class Operated(Group):
 
 
 async def healthy(client):
-    return await until_result(client.astatus, lambda status: status.is_healthy and all(
-        member.is_voter for member in status.members))
+    return await until_result(client.astatus, lambda status: status.is_healthy)
 
 
 async def backed_up(directory, kind=InMemory, count=3, **options):
@@ -97,19 +97,68 @@ async def test_with_one_member_down_the_status_names_it_and_no_healthy_one_is_re
         leader = await group.leader()
         down, healthy_one = (name for name in "abc" if name != leader.name)
         await group.stop(down)
-        await until(lambda: any(peer.silent_s > A_WHILE_S / 2 for peer in leader.status().peers))
+        with pytest.raises(RequestDenied, match=f"no response from {down}"):
+            await client.aremove(healthy_one)
         ended = await group.command("status")
         assert ended.returncode == 1 and f"Member {down} has a problem: " in ended.stdout
         ended = await group.command("check")
         assert ended.returncode == 1 and f"Member {down} was not compared" in ended.stdout
-        with pytest.raises(RequestDenied, match=f"no response from {down}"):
-            await client.aremove(healthy_one)
+        with pytest.raises(Timeout, match=f"{down}: .*refused"):
+            await client.atransfer(down, timeout=1)
         await client.aremove(down)
         assert (await group.command("status")).returncode == 0
         await group.stop(healthy_one)
         await until(lambda: not leader.is_leader)
         with pytest.raises(Timeout, match="the group has no leader"):
             await client.atransfer(timeout=1)
+
+
+@in_loop
+async def test_learners_at_wrong_addresses_can_be_removed_but_not_the_only_voter(tmp_path):
+    async with Operated(tmp_path, "a") as group, group.client() as client:
+        for name, address in free_addresses("bc").items():
+            await client.aadd(name, address)
+        await client.aremove("b")
+        with pytest.raises(RequestDenied, match="only voter"):
+            await client.aremove("a")
+        await client.aremove("c")
+        assert (await client.astatus()).is_healthy
+
+
+@in_loop
+async def test_two_members_that_are_removed_at_once_do_not_pass_the_leadership_back_and_forth(tmp_path):
+    async with Operated(tmp_path, "ab") as group, group.client() as client:
+        term = (await group.leader()).status().term
+        results = await asyncio.gather(client.aremove("a"), client.aremove("b"), return_exceptions=True)
+        assert any(results) and max(replica.status().term for replica in group.replicas.values()) <= term + 2
+        assert await client.apropose(b"x") == 1
+
+
+@in_loop
+async def test_the_leadership_is_not_transferred_to_a_member_that_applies_nothing(tmp_path):
+    async with Operated(tmp_path) as group, group.client() as client:
+        leader = await group.leader()
+        hung, other = (name for name in "abc" if name != leader.name)
+        group.replicas[hung].machine.apply = lambda _: asyncio.Event().wait()
+        await client.apropose(b"x")
+        with pytest.raises(Timeout, match=f"{hung}: it has not applied all operations yet"):
+            await client.atransfer(hung, timeout=1)
+        assert await client.atransfer() == other
+
+
+@in_loop
+async def test_a_member_that_has_founded_a_group_of_its_own_is_not_taken_for_the_group(tmp_path):
+    async with Operated(tmp_path) as group, group.client() as client:
+        await client.apropose(b"x")
+        await group.stop("a")
+        shutil.rmtree(tmp_path / "a")
+        await (await group.start("a", peers={"a": group.peers["a"]})).ready()
+        assert (await client.abackup(tmp_path / "backup")).size_bytes == len('["x"]')
+        assert "another group" in (await client.astatus()).members[0].problem
+        assert not (await client.acheck(timeout=A_WHILE_S)).is_consistent
+        async with consensus.connect({name: group.peers[name] for name in "ab"}) as of_two:
+            await group.stop("c")
+            assert (await of_two.astatus()).leader is None
 
 
 @in_loop
@@ -200,6 +249,7 @@ async def test_members_that_were_not_restored_from_one_backup_form_no_group(tmp_
         with pytest.raises(Timeout):
             await client.apropose(b"x", timeout=A_WHILE_S)
         assert "were not restored from the same backup" in caplog.text
+        assert (await client.astatus()).members[0].problem == "it was not restored from the same backup as c"
         await group.stop("c")
         shutil.rmtree(group.folder / "c")
         consensus.restore(backup.path, group.folder / "c", me="c")
