@@ -103,7 +103,8 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
     except OSError as error:
         if isinstance(error, NotFound):
             raise
-        raise DiskError(f"cannot open the log's directory for writing: {LOCK_NAME}: {error.strerror}",
+        rule = "; only users who may write that file can append" if isinstance(error, PermissionError) else ""
+        raise DiskError(f"cannot open the log's directory for writing: {LOCK_NAME}: {error.strerror}{rule}",
                         path=directory) from error
     try:
         fcntl.flock(lock.fd, kind | fcntl.LOCK_NB)

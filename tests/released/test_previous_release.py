@@ -21,7 +21,18 @@ PREVIOUS_RELEASE = "bda82e8d"       # 0.4.0
 # Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
 NO_LONGER_APPLY: dict[str, str] = {
     "tests/unit/encryption/test_embedded_keys.py::test_a_state_machine_with_files_of_its_own_is_refused":
-        "a DiskStateMachine can have a key"}
+        "a DiskStateMachine can have a key",
+    "tests/unit/shared/test_shared_processes.py::test_root_does_not_become_the_owner_of_another_users_files"
+    "[SharedLogUser]": "the files that root creates in a shared log belong to the log's user"}
+# (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
+ADAPTED = [
+    # A shared log has no owner.
+    ("tests/unit/shared/test_shared_log.py", "assert is_owner(owner) and not is_owner(log)", "pass"),
+    ("tests/unit/shared/test_shared_processes.py", "is_connected.set()\n            wait_until(lambda: is_owner(log))",
+     "is_connected.set()\n            log.append(b'x').wait(WAIT_S)"),
+    # A session starts no threading.Timer.
+    ("tests/local/test_client_life_cycle.py", "assert keys_of(tablet) == [1]",
+     "session.flush()\n        assert keys_of(tablet) == [1]")]
 HARMLESS_SKIPS = {"permissions do not bind root"}
 
 HERE = Path(__file__).resolve().parent
@@ -78,6 +89,9 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
     tree = tmp_path_factory.mktemp("release")
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(tree, filter="data")
+    for name, old, new in ADAPTED:
+        assert old in (text := (tree / name).read_text()), old
+        (tree / name).write_text(text.replace(old, new))
     left = set(reduce_to_public_tests(tree, [group.pattern for group in GROUPS.values()], HERE.glob("*/api.json")))
     (tree / "tests/build_guard.py").write_text(GUARD)
     by_group = {}

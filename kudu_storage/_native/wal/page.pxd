@@ -82,7 +82,6 @@ cdef struct Page:
     int64_t failure_errno
     uint32_t unlocked           # an event
     uint32_t acknowledged       # an event
-    uint32_t gathered           # an event: `expected_groups` is reached
 
 cdef class SharedPage:
     cdef Page* page

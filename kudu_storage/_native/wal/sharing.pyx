@@ -3,6 +3,8 @@
 S1  A batch is encoded with a guess of its ids. If another process has appended meanwhile, it is encoded again.
 S2  A group is published only once it is written, and acknowledged only if no sync has failed between its write and its sync.
 S3  A segment is synced before the next one is published, so one sync of the open segment covers all that is published.
+S4  Of the writers that a sync has released, the last to return syncs. The others wait for it, for at most half a sync.
+    Otherwise the first would sync alone, and the others would all wait for the next sync.
 May not touch: the queue, tokens, waiters.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -304,8 +306,6 @@ cdef int64_t write_shared(LogCore* core, Group* group) noexcept nogil:
     if kudu_load(own.participant_count) > 1:
         index_flush(core)           # Their readers have no cache of these entries.
     _give_tail(core, former_position)
-    if tail.groups == kudu_load(&own.page.expected_groups):
-        signal_event(&own.page.gathered)
     return 0
 
 
@@ -333,30 +333,12 @@ cdef int trim_shared_segment(LogCore* core, int64_t groups) noexcept nogil:
 
 
 # -- syncing -----------------------------------------------------------------------------------------------------------
-cdef void _gather(Page* page, Tail* tail) noexcept nogil:
-    """Wait for the writers that the last sync released, for at most half a sync, and read the tail.
-
-    Otherwise the first of them would sync alone, and the others would all wait for the next sync.
-    """
-    cdef int64_t until_us = 0
-    cdef uint32_t seen
-    while True:
-        seen = load_acquire(&page.gathered)
-        read_tail(page, tail)
-        if tail.groups >= kudu_load(&page.expected_groups):
-            return
-        until_us = until_us or monotonic_us() + min(kudu_load(&page.sync_us) // 2, <int64_t> GATHER_US_MAX)
-        if monotonic_us() >= until_us:
-            return
-        wait_for_event(&page.gathered, seen, EVERY_WAITER, until_us)
-
-
 cdef int _sync_for_all(LogCore* core) noexcept nogil:
     cdef Page* page = core.sharing.page
     cdef Tail tail, after
     cdef int64_t began_us
     cdef int status
-    _gather(page, &tail)
+    read_tail(page, &tail)
     if tail.file_id != core.sharing.file_id:        # The segment was closed, and so synced (S3).
         return 0
     began_us = monotonic_us()
@@ -381,7 +363,7 @@ cdef int _sync_for_all(LogCore* core) noexcept nogil:
 cdef int sync_shared(LogCore* core) noexcept nogil:
     cdef Sharing* own = &core.sharing
     cdef Page* page = own.page
-    cdef int64_t synced, lease, now_us, watched = -1, until_us = 0
+    cdef int64_t synced, lease, now_us, watched = -1, until_us = 0, gather_until_us = 0
     cdef uint32_t seen
     cdef int status = 0
     while status == 0 and core.fd >= 0:     # Without a segment, a write has failed, and recovery syncs.
@@ -394,6 +376,11 @@ cdef int sync_shared(LogCore* core) noexcept nogil:
         if synced >= own.position:
             break
         lease, now_us = kudu_load(&page.lease), monotonic_us()
+        if not lease and synced >= own.opened_position and own.tail.groups < kudu_load(&page.expected_groups):      # S4
+            gather_until_us = gather_until_us or now_us + min(kudu_load(&page.sync_us) // 2, <int64_t> GATHER_US_MAX)
+            if now_us < gather_until_us:
+                wait_for_event(&page.acknowledged, seen, EVERY_WAITER, gather_until_us)
+                continue
         if lease != watched:
             watched, until_us = lease, now_us + LEASE_US
         # A descriptor does not report the errors from before it was opened, so the earlier writers sync if they can.
