@@ -23,7 +23,9 @@ NO_LONGER_APPLY: dict[str, str] = {
     "tests/unit/encryption/test_embedded_keys.py::test_a_state_machine_with_files_of_its_own_is_refused":
         "a DiskStateMachine can have a key",
     "tests/unit/shared/test_shared_processes.py::test_root_does_not_become_the_owner_of_another_users_files"
-    "[SharedLogUser]": "the files that root creates in a shared log belong to the log's user"}
+    "[SharedLogUser]": "the files that root creates in a shared log belong to the log's user",
+    "tests/unit/shared/test_shared_log.py::test_calls_fail_while_the_log_cannot_be_opened_and_succeed_afterwards":
+        "a process goes on appending to a log whose directory was moved"}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
 ADAPTED = [
     # A shared log has no owner.
@@ -90,7 +92,8 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(tree, filter="data")
     for name, old, new in ADAPTED:
-        assert old in (text := (tree / name).read_text()), old
+        text = (tree / name).read_text()
+        assert old in text, old
         (tree / name).write_text(text.replace(old, new))
     left = set(reduce_to_public_tests(tree, [group.pattern for group in GROUPS.values()], HERE.glob("*/api.json")))
     (tree / "tests/build_guard.py").write_text(GUARD)
