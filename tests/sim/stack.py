@@ -22,6 +22,7 @@ from support.files.crash_disk import scratch_root
 
 from consensus.raft.configuration import Change, ChangeType, MemberType, voters
 from consensus.raft.messages import RunElection
+from consensus.raft.quorum import majority_size
 from consensus.raft.timing import MS
 from consensus.replica.status import Life
 from consensus.transport.memory import MemoryNetwork
@@ -459,6 +460,9 @@ class StackWorld:
             change = Change(ChangeType.REMOVE, node.name)
         else:
             change = Change(ChangeType.MODIFY, node.name, MemberType(1 - peer.member_type), promote=choice > 0.8)
+        others = [self.nodes[name] for name in active.voters if name != node.name]
+        if node.name in active.voters and sum(o.model.origin.admitted for o in others) < majority_size(len(others)):
+            return      # The other voters would be no majority, because one of them has lost its files.
         self._feed(self.leader_hint, lambda r: r.change_config(changes=[change], timeout=1))
 
     def _fault_network(self, _: Node) -> None:

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import traceback
 from pathlib import Path
 
 import pytest
@@ -157,7 +158,12 @@ def test_an_object_from_before_a_fork_works_in_children_and_outlasts_the_parents
 
 @USERS
 @pytest.mark.parametrize("role", ["owner", "guest"])
-def test_an_object_works_after_a_fork_without_pythons_hooks(tmp_path, user_type, role):
+def test_an_object_works_after_a_fork_without_pythons_hooks(tmp_path, start, user_type, role):
+    """The parent is a new process, because threads that other tests have left in this one wake up at any time."""
+    require_success(start(use_after_fork_without_hooks, tmp_path, user_type, role))
+
+
+def use_after_fork_without_hooks(tmp_path, user_type, role):
     users, has_written, is_closed = [user_type(tmp_path) for _ in range(2)], FORK.Event(), FORK.Event()
     user = users[role == "guest"]
     user.write(0)
@@ -167,6 +173,8 @@ def test_an_object_works_after_a_fork_without_pythons_hooks(tmp_path, user_type,
             has_written.set()
             is_closed.wait()
             user.write(3)
+        except BaseException:
+            traceback.print_exc()
         finally:
             os._exit(0)
     try:
