@@ -9,12 +9,17 @@ from __future__ import annotations
 from kudu_storage import former_names
 from kudu_storage.common.version import __version__
 
-__all__ = ["Log", "LogCache", "Tablet", "__version__", "backup_directory", "rebuild"]
+__all__ = ["AsyncTableProtocol", "AsyncTablet", "Log", "LogCache", "RetentionPolicy", "Schema", "TableProtocol",
+           "Tablet", "__version__", "backup_directory", "rebuild", "schema_builder", "schema_of"]
 
-_MODULES = ("client", "errors")
-_LAZY = {"Log": "kudu_storage.wal.log", "LogCache": "kudu_storage._native.wal.cache",
-         "Tablet": "kudu_storage.embedded_tablet.tablet",
-         "backup_directory": "kudu_storage.embedded_backup.directory", "rebuild": "kudu_storage.replay.rebuild_api"}
+_MODULES = ("changes", "client", "errors")
+_LAZY = {
+    "AsyncTableProtocol": "table.protocols", "AsyncTablet": "embedded.aio", "Log": "wal.log",
+    "LogCache": "_native.wal.cache", "RetentionPolicy": "wal.retention", "Schema": "schema.schema",
+    "TableProtocol": "table.protocols", "Tablet": "embedded.tablet",
+    "backup_directory": "embedded.backup.directory", "rebuild": "replay.rebuild_api",
+    "schema_builder": "schema.builder", "schema_of": "table.schemas",
+}
 
 former_names.keep_importable(__name__)
 
@@ -23,7 +28,7 @@ def __getattr__(name: str) -> object:
     if name in _LAZY:
         import importlib
 
-        value = getattr(importlib.import_module(_LAZY[name]), name)
+        value = getattr(importlib.import_module(f"{__name__}.{_LAZY[name]}"), name)
         globals()[name] = value
         return value
     if name in _MODULES:

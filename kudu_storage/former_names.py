@@ -46,7 +46,7 @@ CURRENT_NAMES: Final = {
     "kudu_storage.common.schema_builder": "kudu_storage.schema.builder",
     "kudu_storage.common.schema_rules": "kudu_storage.schema.rules",
     **_moved("kudu_storage.common", "kudu_storage.process",
-             "extras own_process process_end process_lock shadowing tracebacks weak_members"),
+             "extras own_process process_end shadowing tracebacks weak_members"),
     "kudu_storage.backup.remote": "kudu_storage.object_stores.paths",
     "kudu_storage.changes.stream": "kudu_storage.changes.iterator",
     "kudu_storage.client.administration": "kudu_storage.admin",

@@ -15,7 +15,7 @@ from consensus.replica._calls import TIMEOUT_S
 from consensus.replica.backups import Backup, NewDirectory
 from consensus.replica.recovery import tablet_id_of
 from consensus.replica.snapshots import decode
-from consensus.replica.threads import in_thread
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
@@ -139,23 +139,23 @@ class AdminCalls:
 
         session, new = self._session(), NewDirectory(path, tablet_id_of(self._group))
         try:
-            await in_thread(new.create, f"a backup of the group {self._group}", provider)
+            await to_the_end(new.create, f"a backup of the group {self._group}", provider)
             async with _limited(timeout) as causes:
                 address, (token, file_bytes) = await self._at(member, causes, "begin_backup", provider is not None)
             file = bytearray()
             while len(file) < file_bytes:
                 file += await read(len(file))
-            snapshot, offset = await in_thread(decode, bytes(file)), 0
+            snapshot, offset = await to_the_end(decode, bytes(file)), 0
             if (manifest := snapshot.manifest) is not None:
-                await in_thread(new.directories.prepare, manifest)
+                await to_the_end(new.directories.prepare, manifest)
                 while offset < manifest.size_bytes:
                     part = await read(file_bytes + offset)
-                    await in_thread(new.directories.write, manifest, offset, memoryview(part))
+                    await to_the_end(new.directories.write, manifest, offset, memoryview(part))
                     offset += len(part)
             await self._ask_each({"": address}, _STATUS_S, "end_backup", token)
-            return await in_thread(new.finish, snapshot)
+            return await to_the_end(new.finish, snapshot)
         finally:
-            await in_thread(new.discard)
+            await to_the_end(new.discard)
 
     async def _transfer(self, to: str | None, causes: list[str]) -> str:
         """A successor must first have applied what is committed now, or writes would wait for its state machine."""

@@ -2,15 +2,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from kudu_storage.process.forks import PerProcess, process_lock
 from kudu_storage.rpc.event_loop import EventLoop
 
 _T = TypeVar("_T")
-_loops: dict[int, EventLoop] = {}       # by process, because a forked child has none of its parent's threads
 
 
 def run_blocking(call: Coroutine[Any, Any, _T]) -> _T:
@@ -23,14 +22,14 @@ def run_blocking(call: Coroutine[Any, Any, _T]) -> _T:
 
 
 def background_loop() -> EventLoop:
-    loop = _loops.get(os.getpid())
-    if loop is not None:
-        return loop
+    with process_lock():
+        return _loop.get()
+
+
+def _start_loop() -> EventLoop:
     loop = EventLoop()
-    thread = threading.Thread(target=loop.run_until_stopped, name="consensus client", daemon=True)
-    thread.start()
-    if (first := _loops.setdefault(os.getpid(), loop)) is not loop:     # Another thread was faster.
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        loop.close()
-    return first
+    threading.Thread(target=loop.run_until_stopped, name="consensus client", daemon=True).start()
+    return loop
+
+
+_loop = PerProcess(_start_loop)

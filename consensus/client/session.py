@@ -28,6 +28,7 @@ from consensus.transport.client_wire import (
     result_of,
 )
 from consensus.transport.peers import default_options
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.value_json import encode_value
@@ -48,7 +49,6 @@ from kudu_storage.errors import (
     RpcError,
     Timeout,
 )
-from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
@@ -260,7 +260,7 @@ class Session:
     async def _refresh_tls(self) -> None:
         assert self._tls is not None
         if self._refreshing is None or self._refreshing.done():
-            self._refreshing = run_blocking(self._loop, self._tls.refresh)
+            self._refreshing = in_thread(self._tls.refresh)
         await asyncio.shield(self._refreshing)
 
     def _leave(self, address: str, error: Exception | None) -> None:

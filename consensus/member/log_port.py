@@ -27,9 +27,9 @@ from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import InternalError, KuduStorageError
 from kudu_storage.protos import pb
-from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
 
@@ -163,7 +163,7 @@ class ReplicaLog(ReplicaLogBase):
         """Like read(), but from disk and only as far as the log is written: beyond that, the disk may hold operations
         that are about to be replaced. The future may fail with Collected, CorruptionError or DiskError."""
         unwritten = min([p.first for p in self._pending if p.token is not None], default=last + 1)
-        return run_blocking(self._loop, self._fetch, first, min(last, unwritten - 1), max_bytes)
+        return in_thread(self._fetch, first, min(last, unwritten - 1), max_bytes, loop=self._loop)
 
     def _fetch(self, first: int, last: int, max_bytes: int) -> Slice:
         found = self.log.prepare_batches(first, last, max_bytes, prepare_ops)
@@ -173,7 +173,7 @@ class ReplicaLog(ReplicaLogBase):
 
     def fetch_applicable(self, first: int, last: int) -> Future[list[Applicable]]:
         """Like applicable(), but read about 1 MiB from disk."""
-        return run_blocking(self._loop, self._fetch_applicable, first, last)
+        return in_thread(self._fetch_applicable, first, last, loop=self._loop)
 
     def _fetch_applicable(self, first: int, last: int) -> list[Applicable]:
         found = []

@@ -22,12 +22,12 @@ from consensus.raft.origin import Origin
 from consensus.transport.configs import config_from, config_to, keep_names
 from consensus.transport.extras import new_origin, origin_of, put_origin
 from consensus.transport.names import Names
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.protos import pb
-from kudu_storage.rpc.blocking_work import run_blocking
 
 _log = logging.getLogger(logger_name(__name__))
 RETRY_S: Final = 0.5
@@ -154,7 +154,7 @@ class MetadataFile:
     def _try(self, message: pb.ConsensusMetadataPB, durable: Future[None]) -> None:
         """Write the file, and retry while the disk is full (M3)."""
         assert self._loop is not None
-        written = run_blocking(self._loop, lambda: write_consensus_metadata(self.path, message, disk=self._disk))
+        written = in_thread(lambda: write_consensus_metadata(self.path, message, disk=self._disk), loop=self._loop)
         written.add_done_callback(lambda done: self._tried(message, durable, done))
 
     def _tried(self, message: pb.ConsensusMetadataPB, durable: Future[None], done: Future[None]) -> None:

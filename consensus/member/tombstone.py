@@ -26,6 +26,7 @@ from consensus.transport.krpc import Endpoint
 from consensus.transport.ports import TabletCopier
 from consensus.transport.routes import Route
 from consensus.transport.wire import encode_vote_refusal, encode_vote_response
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
@@ -70,8 +71,8 @@ class Tombstone:
         """Load the metadata. Use `sync` if an earlier write may have renamed the file without syncing the directory."""
         try:
             if sync:
-                await asyncio.to_thread(self._disk.sync_dir, os.path.dirname(self._path))
-            self._voter = await asyncio.to_thread(self._read)
+                await in_thread(self._disk.sync_dir, os.path.dirname(self._path))
+            self._voter = await in_thread(self._read)
         except (KuduStorageError, OSError) as error:
             self._lacked_resources = is_shortage(error)
             if self._last is not None:
@@ -114,7 +115,7 @@ class Tombstone:
             try:
                 for effect in raft.step(request, 0, 0.0, self._clock.reading()):
                     if isinstance(effect, PersistVote):
-                        await asyncio.to_thread(file.write_vote, effect.term, effect.voted_for)
+                        await in_thread(file.write_vote, effect.term, effect.voted_for)
                     elif isinstance(effect, Reply) and isinstance(effect.message, VoteResponse):
                         call.respond(encode_vote_response(effect.message, self._endpoint.names))
             except (KuduStorageError, OSError) as error:

@@ -24,7 +24,7 @@ from consensus.raft.configuration import Config, Peer
 from consensus.transport.addresses import is_wildcard
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 
 _log = logging.getLogger(__name__)
 

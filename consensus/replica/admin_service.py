@@ -13,8 +13,8 @@ from consensus.raft.quorum import majority_size
 from consensus.replica.backups import backup_of
 from consensus.replica.directory_transfer import PART_BYTES
 from consensus.replica.snapshot_manager import Pin
-from consensus.replica.threads import in_thread
 from consensus.transport.client_wire import encode_response, error_outcome, result_outcome
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common.value_json import decode_value
 from kudu_storage.errors import (
     InvalidArgument,
@@ -170,7 +170,7 @@ class AdminService:
         pin = self._extend(token, _BACKUP_IDLE_S)
         if offset < len(pin.file) or pin.manifest is None:
             return pin.file[offset:offset + PART_BYTES]
-        return await in_thread(self._replica._snapshots.directories.read, pin.manifest, offset - len(pin.file),
+        return await to_the_end(self._replica._snapshots.directories.read, pin.manifest, offset - len(pin.file),
                                PART_BYTES)
 
     async def _end_backup(self, token: str) -> None:

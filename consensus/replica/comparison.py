@@ -30,9 +30,9 @@ from consensus.raft.quorum import majority_size
 from consensus.replica.outcome_file import Stored, read_stored, write_stored
 from consensus.replica.outcomes import UNKNOWN, Outcomes, outcome_text, winner_of
 from consensus.replica.state_machine import MachineApplier
-from consensus.replica.threads import in_thread
 from consensus.replica.versions import Versions
 from consensus.transport.names import uuid_of_name
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.errors import BadFrame, DiskError, NoSuchMethod, ReplicaClosed, RpcError, StateDiverged, Timeout
 from kudu_storage.fs import Disk
 
@@ -84,7 +84,7 @@ class Comparison:
     async def open(self, snapshot_index: int, state_index: int) -> None:
         """Prepare for a state that has the operations up to `state_index`. Raises StateDiverged, or a file's errors."""
         async with self._file_lock:
-            stored = await in_thread(read_stored, self._path)
+            stored = await to_the_end(read_stored, self._path)
         if 0 < stored.diverged_index <= state_index:
             raise StateDiverged(f"this member's state differs from the majority's since operation "
                                 f"{stored.diverged_index}", index=stored.diverged_index, advice=_RESTORE)
@@ -118,7 +118,7 @@ class Comparison:
         async with self._file_lock:
             stored = Stored(self._outcomes().part(0, _FOR_EVER), self.agreed_index, self._is_open and self._is_on_disk,
                             self.versions.known, self._diverged_index)
-            await in_thread(write_stored, self._path, stored, self._disk)
+            await to_the_end(write_stored, self._path, stored, self._disk)
 
     async def _try_to_store(self) -> None:
         try:

@@ -20,7 +20,7 @@ from typing import Final
 
 from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
-from consensus.replica.threads import in_thread
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, RemoteError, SnapshotIncomplete
 
@@ -47,7 +47,7 @@ async def send_directory(file: bytes, manifest: Manifest, directories: SnapshotD
         if not isinstance(incomplete, SnapshotIncomplete):
             raise
     for offset in range(incomplete.offset or 0, manifest.size_bytes, PART_BYTES):
-        await send(await in_thread(part_at, offset))
+        await send(await to_the_end(part_at, offset))
         if not go_on():
             return False
     await send(file)
@@ -70,7 +70,7 @@ class IncomingDirectory:
         if manifest is None or name != manifest.name.encode() or offset != self._received_bytes \
                 or offset + len(data) > manifest.size_bytes:
             raise BadFrame("this part does not continue the snapshot that the replica is receiving")
-        await in_thread(self._directories.write, manifest, offset, data)
+        await to_the_end(self._directories.write, manifest, offset, data)
         self._received_bytes += len(data)
 
     async def complete(self, manifest: Manifest) -> None:
@@ -80,13 +80,13 @@ class IncomingDirectory:
             return
         if manifest != self._manifest:
             await self.discard()
-            await in_thread(self._directories.prepare, manifest)
+            await to_the_end(self._directories.prepare, manifest)
             self._manifest, self._received_bytes = manifest, 0
         if self._received_bytes < manifest.size_bytes:
             raise SnapshotIncomplete("the replica lacks files of the snapshot", offset=self._received_bytes)
         try:
-            await in_thread(self._directories.verify, manifest)
-            await in_thread(self._directories.sync, manifest)
+            await to_the_end(self._directories.verify, manifest)
+            await to_the_end(self._directories.sync, manifest)
         except BaseException:
             await self.discard()
             raise
@@ -95,4 +95,4 @@ class IncomingDirectory:
     async def discard(self) -> None:
         manifest, self._manifest = self._manifest, None
         if manifest is not None:
-            await in_thread(self._directories.remove, manifest.name)
+            await to_the_end(self._directories.remove, manifest.name)

@@ -28,8 +28,8 @@ from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine
-from consensus.replica.threads import in_thread
 from kudu_storage._native.wal.operations import Operation
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
 
 _log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ class DiskState(StateMachine):
     # -- loading -------------------------------------------------------------------------------------------------------
     async def resume(self, snapshot: StateSnapshot | None, last_index: int) -> None:
         """Prepare the state for the operations after `snapshot`, in a log that ends at `last_index`."""
-        if snapshot is not None and await in_thread(self._directories.is_loading):
+        if snapshot is not None and await to_the_end(self._directories.is_loading):
             index = await self._load(snapshot)
         else:
             index = await self._applied_index()
@@ -73,22 +73,22 @@ class DiskState(StateMachine):
         _log.info("loading the snapshot of operation %s into the state machine", snapshot.last)
         index = 0
         if manifest is None:
-            await in_thread(self._directories.set_loading, True)
+            await to_the_end(self._directories.set_loading, True)
             await _completed("restore", machine.restore(snapshot.data))     # type: ignore[func-returns-value]
         else:
-            name = await in_thread(self._directories.readable, manifest)
+            name = await to_the_end(self._directories.readable, manifest)
             try:
-                await in_thread(self._directories.set_loading, True)
-                await _completed("load", await in_thread(machine.load, self._directories.path_of(name)))
+                await to_the_end(self._directories.set_loading, True)
+                await _completed("load", await to_the_end(machine.load, self._directories.path_of(name)))
             finally:
                 if name != manifest.name:
-                    await in_thread(self._directories.remove, name)
+                    await to_the_end(self._directories.remove, name)
             if (index := await self._applied_index()) != manifest.machine_index:
                 raise InvalidArgument(
                     f"after load(), the state machine's applied_index() is {index}, but it was "
                     f"{manifest.machine_index} when the snapshot was taken",
                     advice="save() must write the state and its index as of pin_view(), and load() must replace both")
-        await in_thread(self._directories.set_loading, False)
+        await to_the_end(self._directories.set_loading, False)
         return index
 
     # -- saving --------------------------------------------------------------------------------------------------------
@@ -98,17 +98,17 @@ class DiskState(StateMachine):
         if index > applied:
             raise InvalidArgument(f"the state machine's applied_index() is {index}, but it was given only the "
                                   f"operations up to {applied}", advice="store op.index, not a count of your own")
-        name = await in_thread(self._directories.create)
+        name = await to_the_end(self._directories.create)
         try:
             view = await _completed("pin_view", self._machine.pin_view())
             if view is not None:
                 await resume_applying()
-            await _completed("save", await in_thread(self._machine.save, self._directories.path_of(name), view))
+            await _completed("save", await to_the_end(self._machine.save, self._directories.path_of(name), view))
             await resume_applying()
-            return await in_thread(self._directories.seal, name, index)
+            return await to_the_end(self._directories.seal, name, index)
         except BaseException:
             await resume_applying()
-            await in_thread(self._directories.remove, name)
+            await to_the_end(self._directories.remove, name)
             raise
 
     async def _applied_index(self) -> int:

@@ -5,7 +5,6 @@ transport and the trail. Runs in the event loop, except for `open`.
 """
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
@@ -17,9 +16,9 @@ from consensus.replica.address_book import AddressBook, book_path, open_book, sa
 from consensus.replica.changes import ConfigPlan, checked_changes, plan_of
 from consensus.replica.recovery import Found
 from consensus.replica.trail import TrailFile
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
-from kudu_storage.rpc.blocking_work import run_blocking
 
 _log = logging.getLogger(__name__)
 
@@ -82,7 +81,7 @@ class Membership:
     async def _save_book(self) -> None:
         """Save the address book. A failure is only logged: at worst an operator's outdated address wins."""
         try:
-            await run_blocking(asyncio.get_running_loop(), save_book, self._path, self._book, self._disk)
+            await in_thread(save_book, self._path, self._book, self._disk)
         except KuduStorageError as error:
             _log.warning("failed to save peer addresses to %s: %s", self._path, error)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consensus.raft.effects import Role
 from consensus.replica.status import ReplicaStatus
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ def asgi_app(replica: RaftReplica) -> Callable[[Any, Any, Any], Awaitable[None]]
         if getattr(replica, "_loop", None) is asyncio.get_running_loop():
             response = _respond(replica, scope["path"], replica.status)
         else:
-            response = await asyncio.to_thread(_respond, replica, scope["path"], lambda: _status_from_thread(replica))
+            response = await in_thread(_respond, replica, scope["path"], lambda: _status_from_thread(replica))
         await send({"type": "http.response.start", "status": response.status.value,
                     "headers": [(b"content-type", response.content_type.encode())]})
         await send({"type": "http.response.body", "body": response.text.encode()})

@@ -16,7 +16,7 @@ from consensus.member.metadata import make_directory
 from consensus.replica.outcomes import UNKNOWN, Outcomes
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 
 _ERRORS_MAX: Final = 2048       # The whole file is written for each error of a DiskStateMachine.
 

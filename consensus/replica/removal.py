@@ -19,10 +19,10 @@ from consensus.member.metadata import make_directory
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import Removed
 from consensus.raft.origin import Origin
-from consensus.replica.threads import in_thread
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 
 _log = logging.getLogger(__name__)
 _ConfigOf = Callable[[str, Origin], Awaitable[Config | None]]
@@ -142,7 +142,7 @@ class RemovalWatch:
         """After a failure, the next round tries again."""
         if (removal := self._removal) != self._stored:
             try:
-                await in_thread(self._write, removal)
+                await to_the_end(self._write, removal)
                 self._stored = removal
             except DiskError as error:
                 _log.warning("failed to record whether %s was removed from its group: %s", self._me, error)

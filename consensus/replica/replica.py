@@ -59,7 +59,6 @@ from consensus.replica.spool import SpoolFile
 from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life
-from consensus.replica.threads import in_thread
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.tls import Tls, check_tls
 from consensus.replica.trail import TrailFile, trail_path
@@ -72,6 +71,7 @@ from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
+from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
@@ -79,7 +79,6 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, ReplicaClosed
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.protos import pb
-from kudu_storage.rpc.blocking_work import reserve_executor, run_blocking
 from kudu_storage.wal.log import Log
 
 _log = logging.getLogger(__name__)
@@ -238,7 +237,7 @@ class RaftReplica(ReplicaCalls):
         self._transport = self._given_transport or _krpc(self.name, self._peers, self.tablet_id, self, self._tls)
         for name in self._peers:
             self._transport.names.add(name)
-        opening = run_blocking(self._loop, self._open)
+        opening = in_thread(self._open)
         try:
             found = await asyncio.shield(opening)
             self._require_starting()
@@ -248,7 +247,7 @@ class RaftReplica(ReplicaCalls):
         try:
             await self._restore(found)
             if self._disk_state is not None:
-                await in_thread(self._snapshots.directories.remove_all_but, found.snapshot and found.snapshot.manifest)
+                await to_the_end(self._snapshots.directories.remove_all_but, found.snapshot and found.snapshot.manifest)
             member = self._use(found)
             self._transport.on_copy = self._install
             self._transport.on_failure = self._failures.failed
@@ -286,7 +285,7 @@ class RaftReplica(ReplicaCalls):
         """Close the files that an interrupted start has opened or is still opening."""
         await asyncio.wait([opening])
         if opening.exception() is None:
-            await run_blocking(self._loop, opening.result().log.close)
+            await in_thread(opening.result().log.close)
 
     def _open(self) -> Found:
         self._removal.open()
@@ -432,7 +431,7 @@ class RaftReplica(ReplicaCalls):
         if self._member is not None:
             self._member.port.close()
         try:
-            await run_blocking(asyncio.get_running_loop(), self._log.close)
+            await in_thread(self._log.close)
         except KuduStorageError:
             if not quietly:
                 raise
@@ -617,7 +616,7 @@ class RaftReplica(ReplicaCalls):
     async def _reopened(self, snapshot: StateSnapshot, config: Config) -> Found:
         while True:
             try:
-                return await run_blocking(self._loop, self._replace_files, snapshot, config)
+                return await in_thread(self._replace_files, snapshot, config)
             except OSError as error:
                 if error.errno not in (errno.ENOSPC, errno.EDQUOT) or self._life is not Life.COPYING:
                     raise
@@ -689,7 +688,7 @@ def _lacks(member: Member, snapshot: StateSnapshot) -> bool:
 
 async def _keep_fresh(tls: Tls) -> None:
     while True:
-        await in_thread(tls.refresh)
+        await to_the_end(tls.refresh)
         await asyncio.sleep(TLS_REFRESH_S)
 
 

@@ -19,11 +19,10 @@ from typing import NamedTuple
 from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
-from consensus.replica.threads import in_thread
+from kudu_storage.background.blocking import in_thread, to_the_end
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
-from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
 
@@ -103,10 +102,10 @@ class SnapshotManager:
     async def pin(self) -> Pin:
         """Return the newest snapshot, to send it. Raises DiskError or CorruptionError."""
         async with self._file_lock:
-            file = await run_blocking(self._loop, read_bytes, self.path)
+            file = await in_thread(read_bytes, self.path)
             if self.manifest is None:
                 return Pin(file)
-            snapshot = await run_blocking(self._loop, decode, file, self.path)
+            snapshot = await in_thread(decode, file, self.path)
             if snapshot.manifest is None:
                 return Pin(file)
             anchor = self._log.anchor(max(snapshot.last.index, self.first_index), "snapshot transfer")
@@ -122,7 +121,7 @@ class SnapshotManager:
     def discard(self, manifest: Manifest | None) -> None:
         """Begin to remove a directory, unless it is needed (N3)."""
         if manifest is not None and manifest != self.manifest and manifest.name not in self._pins:
-            removal = run_blocking(self._loop, self.directories.remove, manifest.name)
+            removal = in_thread(self.directories.remove, manifest.name)
             self._removals.add(removal)
             removal.add_done_callback(self._removals.discard)
 
@@ -137,7 +136,7 @@ class SnapshotManager:
             raise
 
     async def _store(self, snapshot: StateSnapshot) -> None:
-        await in_thread(write_snapshot, self.path, snapshot, self._disk)
+        await to_the_end(write_snapshot, self.path, snapshot, self._disk)
         replaced, self.manifest = self.manifest, snapshot.manifest
         self.discard(replaced)
 
@@ -154,7 +153,7 @@ class SnapshotManager:
                 await self._store(snapshot)
                 self.index = max(self.index, snapshot.last.index)
                 if kept > 0:
-                    await run_blocking(self._loop, self._collect_log, kept)
+                    await in_thread(self._collect_log, kept)
             elif snapshot.last.index == kept > 0 and snapshot.manifest is not None:
                 await self._store(snapshot)
             else:

@@ -26,7 +26,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import read_content
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 
 _MAGIC: Final = b"kuduraft"
 _HEAD: Final = struct.Struct("<8sIqqIQ")

@@ -5,17 +5,15 @@ encrypted replica gives each chunk a key that exists only in memory, because an 
 """
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 from functools import partial
 from itertools import pairwise
-from typing import Any
 
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import FileCipher
-from kudu_storage.rpc.blocking_work import run_blocking
 
 
 class SpoolFile:
@@ -29,13 +27,13 @@ class SpoolFile:
 
     async def write(self, offset: int, data: bytes) -> None:
         """Write at `offset`, and discard whatever followed it."""
-        await _in_executor(partial(self._write, offset, data))
+        await in_thread(partial(self._write, offset, data))
 
     async def read(self) -> bytes:
-        return bytes(await _in_executor(self._read))
+        return bytes(await in_thread(self._read))
 
     async def clear(self) -> None:
-        await _in_executor(self._clear)
+        await in_thread(self._clear)
 
     def _write(self, offset: int, data: bytes) -> None:
         if self._is_encrypted:
@@ -63,7 +61,3 @@ class SpoolFile:
     def _clear(self) -> None:
         if os.path.exists(self.path):
             self._disk.unlink(self.path)
-
-
-async def _in_executor(function: Any) -> Any:
-    return await run_blocking(asyncio.get_running_loop(), function)

@@ -26,6 +26,7 @@ from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
+from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
 from kudu_storage.rpc.negotiation.tls import try_handshake
@@ -70,7 +71,7 @@ class Tls:
         self.connection_options = replace(default_options(), credentials=self._credentials,
                                           require_authentication=True, encryption_policy=EncryptionPolicy.REQUIRED)
         self.server_options = ServerOptions(terms=self._terms)
-        self._locks: dict[int, threading.Lock] = {}     # by process, because a fork may copy one that is held
+        self._lock = PerProcess(threading.Lock)
         self._is_members = self._is_verified = False
         self._warning = ""      # that was logged last
         self._use(self._read())
@@ -82,7 +83,7 @@ class Tls:
 
     def refresh(self) -> None:
         """Read the files now, use them if they have changed and are valid, and log a warning about a near expiry."""
-        with self._locks.setdefault(os.getpid(), threading.Lock()):
+        with self._lock.get():
             warning = ""
             try:
                 if (contents := self._read()) != self._contents:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import logging
 import os
 from collections import deque
@@ -24,6 +23,7 @@ from typing import Final
 
 from consensus.raft.effects import Role, RoleChanged
 from kudu_storage.errors import DiskError
+from kudu_storage.process.forks import PerProcess
 
 _log = logging.getLogger(__name__)
 FILE_BYTES_MAX: Final = 128 << 10
@@ -75,7 +75,7 @@ class TrailFile:
         text = "".join(lines)
         try:
             loop = asyncio.get_running_loop()
-            _threads(os.getpid()).submit(self._write_for, loop, text)
+            _threads.get().submit(self._write_for, loop, text)
         except RuntimeError:                # the interpreter is exiting and starts no threads, so write here
             with contextlib.suppress(OSError):
                 self._write(text)
@@ -116,11 +116,8 @@ class TrailFile:
             os.replace(self.path, self.path + BEFORE)
 
 
-@functools.cache
-def _threads(process: int) -> ThreadPoolExecutor:
-    """Return the threads that write trails, apart from other executors so that votes do not queue behind them. The
-    pid is the cache key because a forked process has none of its parent's threads."""
-    return ThreadPoolExecutor(2, f"trails of {process}")
+# Trails have their own threads, so that votes do not queue behind them.
+_threads = PerProcess(lambda: ThreadPoolExecutor(2, "trails"))
 
 
 def trail_path(directory: str, tablet_id: str) -> str:

@@ -24,9 +24,9 @@ from weakref import WeakKeyDictionary
 from consensus.transport.krpc import Endpoint, KrpcTransport
 from consensus.transport.ports import ReplicaAdmin
 from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, FrameTooLarge, RpcError
-from kudu_storage.rpc.blocking_work import run_blocking
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import CallRefused, Request, Service
@@ -101,7 +101,7 @@ class Inbox:
         self._snapshot_id = None
         try:
             data = await self._spool.read()
-            crc = await run_blocking(asyncio.get_running_loop(), crc32c, data)
+            crc = await in_thread(crc32c, data)
             if SnapshotId(crc, len(data)) != snapshot_id:
                 raise CallRefused("the received chunks do not match the announced snapshot",
                                   code=RpcCode.ERROR_INVALID_REQUEST)
@@ -173,7 +173,7 @@ class CopyingTransport(KrpcTransport):
 
     async def copy(self, to: str, data: bytes) -> None:
         """Send a snapshot and wait until it is installed, resuming any earlier attempt (C1). Raises RpcError."""
-        whole = SnapshotId(await run_blocking(asyncio.get_running_loop(), crc32c, data), len(data))
+        whole = SnapshotId(await in_thread(crc32c, data), len(data))
         offset = await self._send_piece(to, SnapshotChunk(self.tablet_id, whole, 0, b""))
         while offset < len(data):
             came = await self._send_piece(to, SnapshotChunk(self.tablet_id, whole, offset,

@@ -17,6 +17,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.base.reloading import Reloader
 from kudu_servers.base.space import SpaceMonitor
 from kudu_servers.security.keyring import Keyring
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import BadFrame, RpcError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.protos import pb
@@ -60,7 +61,7 @@ class HealthService:
         uuids = sorted({printable(uuid[:80]) for uuid in asked.peer_uuids})
         timeout_s = min(max(asked.peer_timeout_ms, 1) / 1000, _PEER_TIMEOUT_S_MAX)
         errors = await asyncio.gather(*(self._error_of(uuid, timeout_s) for uuid in uuids))
-        disks = await asyncio.to_thread(self._space.measure_data_disks) if asked.with_disks else []
+        disks = await in_thread(self._space.measure_data_disks) if asked.with_disks else []
         shortage, archive_failures = self._space.shortage, self.archive_failures()
         return pb.CheckHealthResponsePB(
             space_shortage=shortage and printable(shortage), certificates=list(self._expiries.by_source.values()),

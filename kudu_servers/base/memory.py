@@ -23,6 +23,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.former_names import logger_name
 from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
@@ -180,7 +181,7 @@ class MemoryLimit:
             is_urgent = sizes[0] * MIB > self.limit_bytes - self._margin_bytes // 2
             if not was_idle and (is_idle or (is_tight and now() >= trimmed_at + pause_s / (10 if is_urgent else 1))):
                 with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
-                    took_s = await asyncio.to_thread(self._trim, process)
+                    took_s = await in_thread(self._trim, process)
                     trimmed_at, pause_s = now(), max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
             await asyncio.sleep(_BUSY_INTERVAL_S if is_tight and not is_idle else _IDLE_INTERVAL_S)
 

@@ -14,7 +14,7 @@ from typing import Final
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.extension import has_data_directory
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.roots import ServerRoots
 
 FILE: Final = "mount-points"        # in the metadata root: a JSON object that maps data roots to mount points

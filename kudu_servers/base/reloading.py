@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
 
@@ -43,8 +44,8 @@ class Watch(Generic[_Loaded]):
         self._retry_intervals = self._intervals_left = 0
 
     async def open(self) -> None:
-        self._seen = self._tried = await asyncio.to_thread(self._versions)
-        self._adopt(await asyncio.to_thread(self._load))
+        self._seen = self._tried = await in_thread(self._versions)
+        self._adopt(await in_thread(self._load))
 
     def request(self) -> None:
         """Reload now, whether or not the files have changed."""
@@ -65,14 +66,14 @@ class Watch(Generic[_Loaded]):
 
     async def _is_due(self) -> bool:
         self._intervals_left -= 1
-        before, self._seen = self._seen, await asyncio.to_thread(self._versions)
+        before, self._seen = self._seen, await in_thread(self._versions)
         should_retry = self.failure is not None and self._intervals_left <= 0
         return self._seen == before and (self._seen != self._tried or should_retry)
 
     async def _reload(self) -> None:
         self._tried = self._seen
-        value = await asyncio.to_thread(self._load)
-        if await asyncio.to_thread(self._versions) != self._tried:      # L2
+        value = await in_thread(self._load)
+        if await in_thread(self._versions) != self._tried:      # L2
             self._tried = []
             return
         self._adopt(value)
@@ -115,7 +116,7 @@ class Reloader:
         """
         watch = Watch(name, paths, load, apply)
         await watch.open()
-        if await asyncio.to_thread(lambda: any(Path(path).is_fifo() for path in watch.paths)):
+        if await in_thread(lambda: any(Path(path).is_fifo() for path in watch.paths)):
             return watch        # a pipe can be read only once
         self.watches.append(watch)
         self._tasks.append(asyncio.create_task(watch.run(self._interval_s)))

@@ -7,6 +7,7 @@ Runs on one loop's thread; an executor does the file I/O.
 from __future__ import annotations
 
 import asyncio
+import functools
 import json
 import logging
 import socket
@@ -37,13 +38,14 @@ from kudu_servers.base.web import WebPort
 from kudu_servers.base.web_login import WebLogin
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.version import __version__
 from kudu_storage.errors import ConnectionLost, InvalidArgument
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import pb
 from kudu_storage.rpc.link import is_loopback
@@ -108,7 +110,7 @@ class ServerBase:
             await self.reloader.watch("rpc_certificate_file", paths, keyring.load_certificate, keyring.use_certificate)
         if options.enable_jwt_token_auth and options.jwks_file_path:
             await self.reloader.watch("jwks_file_path", [options.jwks_file_path], keyring.load_jwks, keyring.use_jwks)
-        await asyncio.to_thread(keyring.open, may_wait=is_local and not mentions_tls(self.flags))
+        await in_thread(lambda: keyring.open(may_wait=is_local and not mentions_tls(self.flags)))
         self.access = self._access_lists()      # a keytab names another service user
         if idle := unenforced_access_flags(self.flags):
             _log.warning("--%s can be bypassed: unauthenticated clients can claim any user name; try: "
@@ -139,14 +141,14 @@ class ServerBase:
         self._opened.callback(self.memory.close)
         self._tune_scheduler()
         await self._open_keyring()
-        self.uuid, self.tenant = await asyncio.to_thread(lambda: open_directories(
+        self.uuid, self.tenant = await in_thread(lambda: open_directories(
             self.roots, flags["block_manager"], flags["umask"], self.disk,
             key_provider(flags, self.keyring.terms.keytab), flags["encryption_key_length"]))
-        self._opened.push_async_callback(asyncio.to_thread, self.tenant.close)
-        clock_bound = await asyncio.to_thread(ClockBound, self.roots.wal_root, self.clock)
+        self._opened.push_async_callback(in_thread, self.tenant.close)
+        clock_bound = await in_thread(ClockBound, self.roots.wal_root, self.clock)
         self._opened.callback(clock_bound.close)
         await clock_bound.wait_after_boot()
-        self._opened.push_async_callback(asyncio.to_thread, self.scheduler.stop)
+        self._opened.push_async_callback(in_thread, self.scheduler.stop)
         await self.space.start(self.tenant.directories, self.tenant.blocks.retry_deletions)
         self._opened.callback(self.space.close)
         await self.web_login.open(self.reloader)
@@ -208,12 +210,13 @@ class ServerBase:
         self.flags.watch(lambda: server.limit_frames(self.flags["rpc_max_message_size"]), ["rpc_max_message_size"])
         self.memory.govern_requests(server.large_frames)
         self.bound = server.addresses
-        self.advertised = self.advertised or await asyncio.to_thread(_callable, self.bound)
+        self.advertised = self.advertised or await in_thread(_callable, self.bound)
         self._opened.push_async_callback(self.web.close)
-        await asyncio.to_thread(self._open_web)
+        await in_thread(self._open_web)
         await self.web.watch_certificate(self.reloader, self.keyring.expiries)
         if self.flags["server_dump_info_path"]:
-            await asyncio.to_thread(replace_file, self.flags["server_dump_info_path"], self._info(), durable=False)
+            await in_thread(functools.partial(replace_file, durable=False), self.flags["server_dump_info_path"],
+                            self._info())
 
     def _open_web(self) -> None:
         self.web.open()

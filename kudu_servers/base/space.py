@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_servers.base.flags import Flags
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -78,7 +79,7 @@ class SpaceMonitor:
     async def start(self, directories: Sequence[DataDirectory], retry_deletions: Callable[[], None]) -> None:
         """Returns after the first measurement. `retry_deletions` may block; it is called before each later one."""
         self._directories = directories
-        self._spaces = await asyncio.to_thread(self._measure)
+        self._spaces = await in_thread(self._measure)
         self._flags.watch(self._apply_flags)
         self._task = asyncio.create_task(self._run(retry_deletions))
 
@@ -105,7 +106,7 @@ class SpaceMonitor:
             finally:
                 timer.cancel()
             with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
-                self._spaces = await asyncio.to_thread(free_and_measure)
+                self._spaces = await in_thread(free_and_measure)
             self._evaluate()
 
     def _measure(self) -> dict[Path, DiskSpace]:

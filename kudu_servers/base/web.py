@@ -20,6 +20,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.reloading import Reloader
 from kudu_servers.base.web_certificate import WebCertificate
 from kudu_servers.security.expiries import Expiries
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
 from kudu_storage.former_names import logger_name
 
@@ -134,7 +135,7 @@ class WebPort:
         if self._thread is not None:
             if self._server is not None:
                 self._server.should_exit = True
-            await asyncio.to_thread(self._thread.join, 3 * _GRACE_S)     # a page may hang in a broken disk
+            await in_thread(self._thread.join, 3 * _GRACE_S)     # a page may hang in a broken disk
         elif listening is not None:
             asyncio.get_running_loop().remove_reader(listening)
             listening.close()

@@ -13,6 +13,7 @@ import click
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import provider_options, take_provider, warn_if_default
 from kudu_storage.cli.table import human_bytes, table_text
+from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
     from consensus.client.client import ReplicaClient
@@ -58,7 +59,7 @@ def _command(name: str, timeout_s: float) -> Callable[[Callable[..., None]], cli
         command.params.insert(0, click.Argument(["members"]))
         command.params += [
             click.Option(["--group"], default="default", show_default=True, metavar="NAME", help="Name of the group."),
-            click.Option(["--timeout"], type=click.FloatRange(min=0, min_open=True), default=timeout_s,
+            click.Option(["--timeout"], type=FractionalSeconds(min=0, min_open=True), default=timeout_s,
                          show_default=True, metavar="SECONDS", help="Time to wait for the group."),
             *(click.Option([f"--tls_{option}", f"--tls-{option}"], metavar=metavar, help=text)
               for option, (metavar, text) in _TLS_OPTIONS.items())]

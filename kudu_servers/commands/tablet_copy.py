@@ -12,6 +12,7 @@ from kudu_storage.cli.keys import with_keys
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.roots import find_roots, with_root_flags
+from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:
     from kudu_servers.tablet_copy.client import CopyProgress, CopyReport
@@ -26,7 +27,7 @@ _MIB: Final = 1 << 20
 @with_root_flags
 @click.option("--tombstone", is_flag=True, help="Tombstone the replica if the tablet copy fails, as Kudu's tool does. "
               "By default, downloaded files are kept and the same command resumes the copy.")
-@click.option("--tablet_copy_throttler_bytes_per_sec", "bytes_per_s", type=click.IntRange(0, 2**63 - 1), default=0,
+@click.option("--tablet_copy_throttler_bytes_per_sec", "bytes_per_s", type=Bytes(0, 2**63 - 1), default=0,
               metavar="BYTES", help="Maximum rate of the download, in bytes per second. Default: no limit.")
 @click.option("--tablet_copy_throttler_burst_factor", "burst_factor", type=click.FloatRange(0), default=1.0,
               show_default=True, metavar="NUMBER",

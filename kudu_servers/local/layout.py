@@ -149,7 +149,7 @@ def plan_servers(directory: Path, names: list[str], base_port: int, held: ExitSt
               else "another --rpc-base-port; 0 picks free ports")
     ports = {name: reserve_port(name, port, held, advice) for name, port in (wanted | kept).items()}
     if ports != kept:
-        from kudu_storage.fs.files.pb_container import replace_file
+        from kudu_storage.fs.files.replacement import replace_file
 
         directory.mkdir(parents=True, exist_ok=True)
         replace_file(str(directory / PORTS_FILE), json.dumps({"ports": ports}, indent=2).encode(), verbatim=True)

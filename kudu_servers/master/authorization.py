@@ -9,7 +9,6 @@ Runs on the event loop; an executor reads the file.
 """
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, Final
@@ -28,6 +27,7 @@ from kudu_servers.security.keyring import INSTALL
 from kudu_storage.admin.internal_tables import is_internal
 from kudu_storage.admin.privileges.policy import Action, Policy, Privileges, Resource
 from kudu_storage.admin.privileges.policy_file import read_policy
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.protos import pb
 
@@ -55,7 +55,7 @@ class Authorizer:
         if not base.keyring.can_make_keys:
             raise Unsupported(f"--{FLAG} needs the package cryptography", advice=INSTALL)
         self._watch = await base.reloader.watch(FLAG, [base.flags[FLAG]], self._read, lambda _: self._reloaded.notify())
-        await asyncio.to_thread(base.keyring.make_keys)
+        await in_thread(base.keyring.make_keys)
 
     async def refresh(self) -> None:
         """Return once the file's present content is in effect. Raises MasterRefusal."""
@@ -63,7 +63,7 @@ class Authorizer:
             return
         self._watch.request()
         try:
-            wanted = await asyncio.to_thread(self._read)
+            wanted = await in_thread(self._read)
         except InvalidArgument as error:
             raise MasterRefusal(f"the last good policy stays in use: {error}") from None
         if not await self._reloaded.until(lambda: self.checksum == wanted.checksum and not self.failure, _REFRESH_S):

@@ -45,6 +45,7 @@ from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import logger_name
@@ -133,9 +134,9 @@ class CatalogManager:
     async def open(self, parts: contextlib.AsyncExitStack) -> None:
         """Find the replica before the server listens. Raises InvalidArgument for another server's directory."""
         base = self.base
-        await asyncio.to_thread(self.keys.open)
+        await in_thread(self.keys.open)
         files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk)
-        found = await asyncio.to_thread(self._find, files)
+        found = await in_thread(self._find, files)
         await self.authorizer.open()
         shared = base.share(_catalog_options(base.flags))
         base.flags.watch(lambda: shared.set_options(_catalog_options(base.flags)))

@@ -10,7 +10,6 @@ Runs on the event loop; an executor generates and loads private keys.
 """
 from __future__ import annotations
 
-import asyncio
 import logging
 import ssl
 import time
@@ -26,6 +25,7 @@ from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.sys_catalog import Change, Entry, SysCatalog, entry_class
 from kudu_servers.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
 from kudu_servers.security.secrets import password_from
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
@@ -75,7 +75,7 @@ class ClusterKeys:
         keyring, is_asked, self._is_asked = self._keyring, self._is_asked, False
         requested, self._requested = self._requested, pb.RotateCaRequestPB()
         if is_asked:
-            await asyncio.to_thread(keyring.make_keys)
+            await in_thread(keyring.make_keys)
         if keyring.tokens is None:
             return
         from kudu_servers.security.tokens import Rotation
@@ -83,7 +83,7 @@ class ClusterKeys:
         self._rotation = Rotation(rotation_s, max(authn_s, authz_s))
         await self._load(catalog)
         is_change_due = self._authority is None or self._rotation.needs_key(self._expiries, int(time.time()))
-        if leads and is_change_due and (changes := await asyncio.to_thread(self._changes_due)):
+        if leads and is_change_due and (changes := await in_thread(self._changes_due)):
             await catalog.write(changes)
             await self._load(catalog)
         if leads and self._authority is not None:
@@ -94,11 +94,11 @@ class ClusterKeys:
         """Renew the CA if that is due, or else take the requested step of a rotation."""
         life_s, now = self._flags["ipki_ca_cert_expiration_seconds"], time.time()
         if ca.needs_renewal(life_s, now):
-            entry, done = await asyncio.to_thread(ca.renewed, life_s), "renewed the certificate"
+            entry, done = await in_thread(ca.renewed, life_s), "renewed the certificate"
         elif not _applies(requested, ca.state):
             return
         elif requested.step == requested.START:
-            entry = await asyncio.to_thread(ca.rotated, life_s, self._flags["ipki_ca_key_size"], now)
+            entry = await in_thread(ca.rotated, life_s, self._flags["ipki_ca_key_size"], now)
             done = "started a rotation"
         else:
             entry, done = ca.finished(), "finished the rotation"
@@ -116,11 +116,11 @@ class ClusterKeys:
         authority, keys = self._authority, {}
         stored = (await catalog.read(Entry.CERT_AUTHORITY)).get(_CA_ID)
         if stored is not None and (authority is None or authority.stored != stored.SerializeToString()):
-            authority = await asyncio.to_thread(CaEntry, stored.SerializeToString(), self._ca_password)
+            authority = await in_thread(CaEntry, stored.SerializeToString(), self._ca_password)
             self._keyring.note_cluster_ca(stored.certificate)
         for entry in (await catalog.read(Entry.TSK)).values():
             number = entry.tsk.key_seq_num
-            keys[number] = self._keys.get(number) or await asyncio.to_thread(SigningKey, entry.tsk, self._key_password)
+            keys[number] = self._keys.get(number) or await in_thread(SigningKey, entry.tsk, self._key_password)
         self._authority, self._keys = authority, keys
         self._keyring.add_signing_keys(key.published for key in keys.values())
 

@@ -24,6 +24,7 @@ from kudu_servers.master.privilege_service import PrivilegeService
 from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
 from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import Timeout
 from kudu_storage.former_names import keeps_former_module, logger_name
@@ -99,7 +100,7 @@ class Master(Server):
     async def _start(self) -> None:
         base, parts = self.base, self._parts
         parts.push_async_callback(base.close)
-        has_new_uuid = not await asyncio.to_thread(is_formatted, base.roots)
+        has_new_uuid = not await in_thread(is_formatted, base.roots)
         await base.open(self.catalog_manager)
         await self.catalog_manager.open(parts)
         self.manager = self.catalog_manager.manager

@@ -17,7 +17,8 @@ import jinja2
 from kudu_servers.base.flags import REDACTED
 from kudu_servers.base.generic import printable
 from kudu_servers.pages.site import Row, Sections, paced
-from kudu_storage.common.report_text import duration_text
+from kudu_storage.common.sizes import size_text
+from kudu_storage.common.times import duration_text
 
 ROWS_MAX: Final = 2000      # of a section in HTML; a browser takes seconds for more
 _UNIT: Final = re.compile(r"_(bytes|seconds|at)\Z")
@@ -129,8 +130,7 @@ def _text(name: str, value: Any) -> str:
     if isinstance(value, dict):
         return "  ".join(filter(None, (_text(*pair) for pair in value.items())))
     if name.endswith("_bytes"):
-        power = min(max(int(value).bit_length() - 1, 0) // 10, 6)
-        return f"{value / 1024 ** power:.1f} {' KMGTPE'[power]}iB" if power else f"{value} B"
+        return size_text(value)
     if name.endswith("_seconds"):
         return _duration(value)
     if name.endswith("_at") and 0 <= value < 1 << 37:       # another server may tell any time

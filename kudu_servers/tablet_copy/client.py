@@ -25,6 +25,7 @@ from kudu_servers.tablet_copy.ports import Target
 from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
 from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
@@ -166,7 +167,7 @@ class DiskThread:
         self._executor.shutdown(wait=False)
 
     async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
-        return await asyncio.get_running_loop().run_in_executor(self._executor, function, *arguments)
+        return await in_thread(function, *arguments, executor=self._executor)
 
     @asynccontextmanager
     async def opened(self, function: Callable[[], _Closable]) -> AsyncIterator[_Closable]:

@@ -4,7 +4,6 @@ It is the client of client.py with another source, so it is as crash-safe, and r
 """
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -14,6 +13,7 @@ from kudu_servers.tablet_copy.ports import Held
 from kudu_servers.tablet_copy.remote import Begun
 from kudu_servers.tablet_copy.wire import FileChunk
 from kudu_storage.admin.patterns import name_filter
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import CopyRefused, NotFound
 from kudu_storage.fs import Disk
@@ -88,7 +88,7 @@ class _LocalSource:
         self._replica, self._uuid = replica, uuid
 
     async def begin(self, requestor_uuid: str, tablet_id: str) -> Begun:
-        held = self._held = await asyncio.to_thread(self._replica.hold_files, requestor_uuid)
+        held = self._held = await in_thread(self._replica.hold_files, requestor_uuid)
         return Begun(b"", self._uuid, held.superblock, tuple(held.sequences), held.consensus.current_term,
                      held.consensus.committed_config)
 
@@ -97,7 +97,7 @@ class _LocalSource:
         opened = self._held.open(file)
         if offset >= opened.length:
             raise CopyRefused(f"{file} has only {opened.length} bytes")
-        return FileChunk(await asyncio.to_thread(opened.read, offset, min(wanted, opened.length - offset)),
+        return FileChunk(await in_thread(opened.read, offset, min(wanted, opened.length - offset)),
                          opened.length)
 
     async def end(self, session_id: bytes, error: str | None = None) -> None:

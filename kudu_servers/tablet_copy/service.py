@@ -34,6 +34,7 @@ from kudu_servers.tablet_copy.wire import (
     piece_bytes,
     refusal,
 )
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
@@ -139,7 +140,7 @@ class TabletCopyService:
                           f"Error beginning tablet copy session: {error}") from error
         self._use(session)
         _log.info("serving a tablet copy to %s in session %r", request.peer.peer_text, session.id.decode("latin-1"))
-        return await _in_executor(self._begun, session.id, held, message.auto_download_superblock_in_batch)
+        return await in_thread(self._begun, session.id, held, message.auto_download_superblock_in_batch)
 
     def _session_of(self, message: pb.BeginTabletCopySessionRequestPB) -> _Session:
         """Return the existing session (S1), or create one."""
@@ -159,7 +160,7 @@ class TabletCopyService:
                                   code=RpcCode.ERROR_SERVER_TOO_BUSY)
             owner = f"copy for {requestor.decode('ascii', 'backslashreplace')}"
             loop = asyncio.get_running_loop()
-            session = _Session(session_id, loop.run_in_executor(None, tablet.hold_files, owner), loop.time())
+            session = _Session(session_id, in_thread(tablet.hold_files, owner), loop.time())
             self._sessions[session_id] = session
             session.held.add_done_callback(lambda done: self._held(session, done))
         return session
@@ -203,7 +204,7 @@ class TabletCopyService:
             return
         _log.warning("tablet copy session %s expired after being idle for %s s", session.id, self.options.idle_s)
         self._forget(session)
-        loop.run_in_executor(None, session.held.result().release)
+        in_thread(session.held.result().release)
 
     def _forget(self, session: _Session) -> None:
         if self._sessions.get(session.id) is session:
@@ -217,7 +218,7 @@ class TabletCopyService:
             held = await session.held
         except KuduStorageError:
             return
-        await _in_executor(held.release)
+        await in_thread(held.release)
 
     def _known(self, session_id: bytes) -> _Session:
         session = self._sessions.get(session_id)
@@ -254,7 +255,7 @@ class TabletCopyService:
                                   code=RpcCode.ERROR_SERVER_TOO_BUSY)
             held = await asyncio.shield(session.held)
             try:
-                return await _in_executor(_read_piece, held, file, message.offset, message.max_length)
+                return await in_thread(_read_piece, held, file, message.offset, message.max_length)
             except CallRefused as refused:
                 cause = refused.__cause__
                 if isinstance(cause, CorruptionError) and self._on_corruption \
@@ -279,8 +280,3 @@ def _read_piece(held: Held, file: FileId, offset: int, wanted: int) -> tuple[byt
         status = Status.CORRUPTION if isinstance(error, CorruptionError) else Status.IO_ERROR
         raise refusal(CopyCode.IO_ERROR, status, f"Unable to get piece of {file}: {error}") from error
     return encode_piece(data, offset, total)
-
-
-async def _in_executor(function: Callable[..., _T], *arguments: Any) -> _T:
-    """Run a blocking function in the event loop's executor."""
-    return await asyncio.get_running_loop().run_in_executor(None, function, *arguments)

@@ -30,6 +30,7 @@ from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
@@ -85,7 +86,7 @@ class Host:
 
     async def in_executor(self, function: Callable[..., _T], *arguments: Any) -> _T:
         """Run a function in a dedicated executor, so that votes in the loop's own do not wait behind a bootstrap."""
-        return await asyncio.get_running_loop().run_in_executor(self.executor, function, *arguments)
+        return await in_thread(function, *arguments, executor=self.executor)
 
 
 class ManagedReplica:

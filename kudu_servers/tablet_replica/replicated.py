@@ -1,7 +1,7 @@
 """ReplicatedTablet (Kudu's TabletReplica) joins a Raft Member to a tablet's rows. This file has its life cycle;
 docs/internals/replicated_tablet.md describes the write path.
 
-    opened = await loop.run_in_executor(None, open_tablet, shared, tablet_id)
+    opened = await in_thread(open_tablet, shared, tablet_id)
     tablet = ReplicatedTablet(shared, opened, copier=manager, on_change=report)
     await tablet.start()
 
@@ -39,6 +39,7 @@ from kudu_servers.tablet_replica.raft_event_log import RaftEventLog
 from kudu_servers.tablet_replica.read_gate import ReadGate
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_servers.tablet_replica.slow_log import SlowLog, SyncLatency
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
@@ -175,14 +176,14 @@ class ReplicatedTablet:
     async def _close(self) -> OpId:
         assert self._leaving is not None
         await self._leaving
-        await asyncio.to_thread(self._stop_maintenance)
+        await in_thread(self._stop_maintenance)
         await self._machine.quiet()
         await self._proposer.quiet()
         await self.member.driver.quiet()
         self.member.port.close()
         self._shared.log_caches.empty(self.store.log)
         self._read_gate.check_tail()
-        await asyncio.to_thread(self.store.close)
+        await in_thread(self.store.close)
         for error in (self.failure, self.store.metadata.failed):
             drop_tracebacks(error)
         return self.member.last_op_id(False)

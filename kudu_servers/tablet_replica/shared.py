@@ -9,10 +9,10 @@ from typing import Any
 from consensus.member.clock import LoopClock, SystemRandom
 from consensus.raft.timing import TABLET_TIMING, Timing
 from consensus.transport import Endpoint
-from kudu_servers.tablet_replica.apply_pool import ApplyPool
 from kudu_servers.tablet_replica.log_caches import LogCaches
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tablet_replica.slow_log import SyncLatency
+from kudu_storage.background.loop_pool import LoopPool
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.fs import Disk
@@ -71,9 +71,9 @@ class Shared:
         self.log_caches = LogCaches(options.log_cache_bytes)
         self.member_clock = LoopClock(self.loop, clock)
         self.random = SystemRandom()
-        self.pool = ApplyPool(self.loop, "apply")
+        self.pool = LoopPool(self.loop, "apply")
         # Schema changes wait for compactions: in the same threads they would hold up the writes of other tablets.
-        self.slow_pool = ApplyPool(self.loop, "alter")
+        self.slow_pool = LoopPool(self.loop, "alter")
 
     @property
     def frame_bytes_max(self) -> int:

@@ -21,6 +21,7 @@ from typing import Final
 from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.authorization import TableAccess
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
 from kudu_storage.common.limits import KIB
@@ -125,7 +126,7 @@ class ChangeService:
         applied = tablet.rows.applied_point
         if not lineage.is_read_up_to(applied.op_index):
             try:
-                await asyncio.to_thread(lineage.read_up_to, applied.op_index)
+                await in_thread(lineage.read_up_to, applied.op_index)
             except KuduStorageError:
                 return unknown
         if applied.op_index < seen.op_index or lineage.contradicts(seen):

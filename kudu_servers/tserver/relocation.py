@@ -18,9 +18,10 @@ from consensus.transport.addresses import join_address, split_address
 from consensus.transport.extras import announced_of, cursor_of
 from kudu_servers.base.server import ServerBase
 from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.former_names import logger_name
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
 
@@ -99,8 +100,8 @@ class Relocation:
         """Mark the directories, and have the server stopped (M2)."""
         self.is_duplicate, wal_root = True, self._base.roots.wal_root
         try:
-            await asyncio.to_thread(replace_file, str(wal_root / DUPLICATE_FILE), f"{why}\n".encode(),
-                                    disk=self._base.disk)
+            await in_thread(lambda: replace_file(str(wal_root / DUPLICATE_FILE), f"{why}\n".encode(),
+                                                 disk=self._base.disk))
         except DiskError as error:
             _log.warning("cannot mark this server's directories as a copy: %s", error)
         self._give_up(_duplicate_error(wal_root, why))

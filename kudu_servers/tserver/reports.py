@@ -18,6 +18,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_manager.replica import ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound, Unsupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import BUCKET_BYTES
@@ -131,7 +132,7 @@ class Reports:
             marks = {replica.tablet: _mark(replica.tablet) for replica in self._replicas.values()
                      if replica.tablet is not None}
             stale = [tablet for tablet, mark in marks.items() if self._measured_at.get(tablet.tablet_id) != mark]
-            for tablet, sizes in (await asyncio.to_thread(_sizes_of, stale) if stale else {}).items():
+            for tablet, sizes in (await in_thread(_sizes_of, stale) if stale else {}).items():
                 replica = self._replicas.get(tablet.tablet_id)
                 if replica is None or replica.tablet is not tablet:
                     continue

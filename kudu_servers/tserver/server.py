@@ -45,6 +45,7 @@ from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.admin.rebalancing.machines import MACHINE_NAME
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
@@ -144,7 +145,7 @@ class TabletServer(Server):
         if self.flags["machine_name"] and base.memory.is_default_for_whole_machine:
             _log.warning("this server shares its machine, but may take 80% of the machine's memory; try: "
                          "--memory_limit_hard_bytes with this server's share")
-        await asyncio.to_thread(check_not_duplicate, base.roots.wal_root)
+        await in_thread(check_not_duplicate, base.roots.wal_root)
         self.manager = await self._find_replicas()
         clock_check = await self._check_clock()
         self._reports = Reports(self.manager, {directory.uuid.encode(): os.fsencode(directory.path)
@@ -184,7 +185,7 @@ class TabletServer(Server):
         base, flags = self._base, self.flags
         files = ReplicaFiles(base.roots, base.tenant.blocks, disk=base.disk,
                              dirs_per_tablet=flags["fs_target_data_dirs_per_tablet"])
-        found = await asyncio.to_thread(files.find_all)
+        found = await in_thread(files.find_all)
         if MASTERS_TABLET in found:
             raise InvalidArgument("this directory belongs to a master", path=str(base.roots.wal_root),
                                   advice="a tablet server's directory, or a new one")
@@ -235,7 +236,7 @@ class TabletServer(Server):
             if not keyring.can_make_keys:
                 raise Unsupported("--tserver_enforce_access_control needs the package cryptography", advice=INSTALL)
             if keyring.tokens is None:
-                base.loop.run_in_executor(None, keyring.make_keys)      # the next heartbeat asks for the signing keys
+                in_thread(keyring.make_keys)      # the next heartbeat asks for the signing keys
             access = TableAccess(keyring, base.access, self.manager.running,
                                  self.flags["tserver_inject_invalid_authz_token_ratio"])
         base.serve(services.data(access), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,

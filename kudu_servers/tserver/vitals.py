@@ -5,7 +5,6 @@ unless one of its followers lags. Runs on the event loop; an executor reads row 
 """
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from operator import attrgetter
 from typing import Final
@@ -17,6 +16,7 @@ from kudu_servers.base.server import ServerBase
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.scans import ScanService
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.durations import Durations
 from kudu_storage.errors import KuduStorageError
 
@@ -44,7 +44,7 @@ class VitalsMonitor:
                 found = _lags_of(tablet, self._base.loop.time())
                 self._marks[tablet] = None if found else mark
                 lags += found
-        for tablet, count in (await asyncio.to_thread(_rows_changed, changed) if changed else {}).items():
+        for tablet, count in (await in_thread(_rows_changed, changed) if changed else {}).items():
             if tablet.is_leader:
                 self._rows_written += max(0, count - self._rows_counted.get(tablet, 0))
             self._rows_counted[tablet] = count

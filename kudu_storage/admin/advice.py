@@ -29,7 +29,3 @@ def listed(names: Iterable[str]) -> str:
     if len(found) > _NAMES_SHOWN:
         found[_NAMES_SHOWN:] = [f"{len(found) - _NAMES_SHOWN:,} more"]
     return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"

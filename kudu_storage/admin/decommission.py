@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from kudu_storage.admin.advice import Command, Step, counted
+from kudu_storage.admin.advice import Command, Step
 from kudu_storage.admin.disk_usage import size_of
 from kudu_storage.admin.health import Report, ServerHealth, SurveyedServer, TabletHealth, TabletReport
 from kudu_storage.admin.locations import can_spread, crowded_location
@@ -22,6 +22,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import TABLET_SERVER_PORT, parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import enum_number
 

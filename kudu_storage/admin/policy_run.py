@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kudu_storage.admin.ranges.periods import time_text
 from kudu_storage.admin.ranges.planner import Bounds, Planner
 from kudu_storage.admin.ranges.policy import UNIT, RangePolicy
 from kudu_storage.admin.table_copy import key_range
@@ -17,6 +16,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import ADD_DROP_RANGE_PARTITIONS
 from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.common.times import utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 
@@ -55,7 +55,7 @@ async def apply_policy(cluster: Cluster, name: str, policy: RangePolicy, report:
     if expired and not allow_gaps and (gaps := planner.gaps_before(ranges, min(clocks_s), (policy.keep or 0) + 1)):
         raise statuses.cluster_error(
             statuses.ABORTED, "no range is dropped, because the clocks may have jumped ahead: they show "
-            f"{time_text(min(clocks_s))}, and the table has no range for {planner.rules.describe_range(*gaps[-1])}",
+            f"{utc_text(min(clocks_s))}, and the table has no range for {planner.rules.describe_range(*gaps[-1])}",
             advice="--allow_gaps, if that time is right")
     await change(expired, adds=False)
 

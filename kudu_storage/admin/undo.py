@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-from kudu_storage.admin.advice import Command, Step, counted, listed
+from kudu_storage.admin.advice import Command, Step, listed
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ClusterError
 
 if TYPE_CHECKING:

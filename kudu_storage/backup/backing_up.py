@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import StoredBackup, backups_in, entries_of, open_backup
 from kudu_storage.backup.encryption import Keys
@@ -258,7 +259,7 @@ class _Writer:
 
         Such a scan is faster than one in key order, but cannot continue at another replica.
         """
-        snapshot, loop = self.snapshot, asyncio.get_running_loop()
+        snapshot = self.snapshot
         if tablet.id in self._closings:
             await asyncio.shield(self._closings[tablet.id])
         path = self._directory / layout.part_name(tablet.number, tablet.id)
@@ -269,12 +270,12 @@ class _Writer:
             while blocks := await _next_row_group(scan):        # while the one before is written
                 if writing is not None:
                     await writing
-                writing = loop.run_in_executor(self.threads, writer.write, blocks)
+                writing = in_thread(writer.write, blocks, executor=self.threads)
                 rows += (added := sum(map(len, blocks)))
                 self.count.add(added)
             if writing is not None:
                 await writing
-                self._sums[tablet.id] = await loop.run_in_executor(self.threads, writer.finish)
+                self._sums[tablet.id] = await in_thread(writer.finish, executor=self.threads)
             self._rows[tablet.id] = rows
             return True
         except ClusterError:
@@ -286,7 +287,7 @@ class _Writer:
             if tablet.id not in self._rows:
                 self.count.rows -= rows
                 # Not on the loop: it waits for the store, and Ctrl-C would wait with it.
-                self._closings[tablet.id] = loop.run_in_executor(self.threads, writer.close)
+                self._closings[tablet.id] = in_thread(writer.close, executor=self.threads)
             await scan.close()
         return False
 

@@ -14,7 +14,7 @@ from kudu_storage.backup.continuing import backups_of_table, has_history, requir
 from kudu_storage.backup.past import Past, continuation
 from kudu_storage.backup.snapshots import take_snapshots
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.common.report_text import duration_text
+from kudu_storage.common.times import duration_text
 from kudu_storage.errors import ClusterError, NotFound
 from kudu_storage.protos import pb
 

@@ -15,6 +15,7 @@ from typing import Final
 from urllib.parse import quote_plus, unquote_plus
 
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.times import utc_text
 
 METADATA: Final = ".kudu-metadata.json"
 MANIFEST: Final = ".kudu-storage.json"
@@ -55,4 +56,4 @@ def time_of(ms: int) -> datetime.datetime:
 
 def time_text(ms: int) -> str:
     """Format a time as `table restore --at` takes it."""
-    return time_of(ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return utc_text(ms / 1000, "milliseconds")

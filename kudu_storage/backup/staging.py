@@ -21,6 +21,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.uploading import RemoteStaging
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
+from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.object_stores.paths import Location, RemotePath
 
 _UNFINISHED: Final = ".unfinished"
@@ -45,12 +46,12 @@ class LocalStaging:
         (self._path / layout.METADATA).write_bytes(metadata)
         (self._path / layout.MANIFEST).write_bytes(manifest)
         for name in (*parts, layout.METADATA, layout.MANIFEST):
-            _sync(self._path / name)
-        _sync(self._path)
+            sync_path(self._path / name)
+        sync_path(self._path)
         self._published.parent.mkdir(exist_ok=True)
         self._path.rename(self._published)
-        _sync(self._published.parent)
-        _sync(self._root)
+        sync_path(self._published.parent)
+        sync_path(self._root)
         return self._published
 
     def remove(self, backup: Location) -> None:
@@ -58,7 +59,7 @@ class LocalStaging:
         directory = self._root / backup.parent.name
         self._parent.mkdir(exist_ok=True)
         (directory / backup.name).rename(self._path)
-        _sync(directory)
+        sync_path(directory)
         shutil.rmtree(self._parent)
 
     def clear(self) -> None:
@@ -118,13 +119,5 @@ def _make_directory(path: Path) -> bool:
     _make_directory(path.parent)
     with suppress(FileExistsError):
         path.mkdir()
-    _sync(path.parent)
+    sync_path(path.parent)
     return True
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -3,10 +3,10 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, NoReturn, Self
 
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.arguments import seconds
@@ -23,8 +23,8 @@ class ChangeStream:
     An error, Ctrl-C or a cancellation loses no event: the next call continues. `async for` waits in a thread.
     """
 
-    def __init__(self, rounds: Rounds, in_thread: Callable[[Callable[[], None], Executor], Awaitable[None]]) -> None:
-        self._rounds, self._in_thread = rounds, in_thread
+    def __init__(self, rounds: Rounds) -> None:
+        self._rounds = rounds
         # Waiting streams would fill the event loop's own executor. This one starts its thread at the first `async for`.
         self._executor = ThreadPoolExecutor(1, "kudu change stream")
         self._lock = threading.RLock()      # held during a step
@@ -65,7 +65,7 @@ class ChangeStream:
         if self._pacer.is_due():
             await self._pacer.pause()
         while self._needs_step:
-            await self._in_thread(self._step_if_needed, self._executor)
+            await in_thread(self._step_if_needed, executor=self._executor)
         if self._is_closed or not self._rounds.events:
             raise StopAsyncIteration
         return self._rounds.events.popleft()
@@ -81,7 +81,7 @@ class ChangeStream:
         """Like close(), without blocking the event loop."""
         if not self._is_closed:
             self._is_closed = True
-            await self._in_thread(self.close, self._executor)
+            await in_thread(self.close, executor=self._executor)
 
     def __enter__(self) -> Self:
         return self

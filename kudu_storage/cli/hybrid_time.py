@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 
 import click
 
-from kudu_storage.common.ages import AGE_MAX_S, parse_age
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros, parse_time, time_text
 from kudu_storage.errors import InvalidArgument
 
@@ -98,16 +97,3 @@ class HybridTime(click.ParamType):  # type: ignore[type-arg]
         given = TimeAsGiven().convert(value, param, ctx)
         given.warn()
         return given.timestamp
-
-
-class Age(click.ParamType):  # type: ignore[type-arg]
-    """A number with a unit of time, as seconds."""
-
-    name = "age"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        seconds = parse_age(str(value))
-        if seconds is None or seconds > AGE_MAX_S:
-            self.fail(f"{value!r:.80} is not an age of up to 1000 years, such as 90s, 15min, 12h, 30d or 2w",
-                      param, ctx)
-        return seconds

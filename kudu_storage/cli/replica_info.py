@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.common.report_text import duration_text, table_lines
+from kudu_storage.common.report_text import table_lines
+from kudu_storage.common.sizes import size_text
+from kudu_storage.common.times import duration_text, utc_text
 from kudu_storage.replay.replica_info import ReplicaInfo, RowSetInfo
-from kudu_storage.tablet.maintenance.plans import size_text
 from kudu_storage.tablet.maintenance.rowset_layout import Placed
-from kudu_storage.wal.retention import time_text
 
 _KEY_CHARS_SHOWN = 48
 
@@ -106,7 +106,7 @@ def _files_text(files: tuple[Any, ...]) -> str:
 
 def _last_change(rowset: RowSetInfo) -> str:
     times = [file.max_timestamp for file in (*rowset.deltas.redos, *rowset.deltas.undos)]
-    return time_text(to_micros(max(times)) / 1e6) if times else "?"
+    return utc_text(to_micros(max(times)) / 1e6, "milliseconds") if times else "?"
 
 
 def _cut(text: str) -> str:
@@ -126,7 +126,7 @@ def _log_lines(info: ReplicaInfo) -> Iterator[str]:
     rows = []
     for anchor in facts.anchors:
         use = info.uses.get(anchor.owner)
-        rows.append((anchor.owner, str(anchor.log_index), time_text(anchor.since),
+        rows.append((anchor.owner, str(anchor.log_index), utc_text(anchor.since, "milliseconds"),
                      duration_text(info.now - anchor.since), size_text(anchor.log_bytes),
                      *(("", "", "") if use is None else (str(use.operations), str(use.rows), size_text(use.bytes)))))
     for line in table_lines(headings, rows, right=(1, 3, 4, 5, 6, 7)):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from kudu_storage.cli.keys import given_provider, with_keys
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.fs.roots import ServerRoots
@@ -38,7 +39,7 @@ def with_root_flags(command: _Command) -> _Command:
 def with_history_age(command: _Command) -> _Command:
     """Add the option for the server's history retention, named after the server's own flag."""
     return click.option("--tablet_history_max_age_sec", "--tablet-history-max-age-sec", "history_seconds",
-                        type=click.IntRange(-1, (1 << 31) - 1), metavar="SECONDS",
+                        type=Seconds(-1, (1 << 31) - 1), metavar="SECONDS",
                         help="History retention in seconds that the server ran with, which no file records; it limits "
                              "--at. Kudu's default is 604800 (900 up to Kudu 1.9); -1 means forever. Without this "
                              "option, snapshots go back as far as the files allow.")(command)

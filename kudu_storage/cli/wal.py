@@ -20,6 +20,7 @@ from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.cli.hybrid_time import time_bound
 from kudu_storage.cli.keys import require_log_key, with_file_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options
+from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -217,7 +218,7 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool) 
 @click.argument("directory", metavar="DIR", type=_LogPath(file_okay=False, to_come=True))
 @click.option("--from-start", is_flag=True, help="Start at the first entry of the log instead of the next new one.")
 @click.option("--no-follow", is_flag=True, help="Exit at the end of the log instead of waiting for new entries.")
-@click.option("--interval", type=click.FloatRange(min=0.01), default=0.5, show_default=True,
+@click.option("--interval", type=FractionalSeconds(min=0.01), default=0.5, show_default=True,
               help="Seconds between checks for new entries.")
 @with_file_keys
 def tail(directory: str, from_start: bool, no_follow: bool, interval: float) -> None:

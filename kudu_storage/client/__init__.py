@@ -17,7 +17,6 @@ from kudu_storage.client.errors import (
     KuduNotFound,
     KuduNotSupported,
 )
-from kudu_storage.client.frame_schema import schema_builder_from
 from kudu_storage.client.schema import (
     ColumnSpec,
     KuduType,
@@ -53,6 +52,7 @@ from kudu_storage.schema.builder import (
     ENCODING_RLE,
 )
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.table.schemas import schema_builder_from
 
 if TYPE_CHECKING:
     from kudu_storage.client import client, compat, errors, schema, util, version

@@ -11,10 +11,9 @@ It has the names of the synchronous client where both do the same, and its error
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import datetime
 import functools
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -22,18 +21,18 @@ from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
-from kudu_storage.client.atomic_batch import AtomicBatch
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.client.locations import TabletServerInfo
-from kudu_storage.client.open_table import OpenTable
+from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.partitioning import Partitioning
-from kudu_storage.client.row_writer import RowWriter
+from kudu_storage.client.refused_rows import conditions_of, outcomes_of
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
@@ -41,17 +40,19 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.weak_members import WeakMembers
-from kudu_storage.schema.partial_row import Record
-from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import INCREMENT, expectation, increment_record
+from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods
+from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
+from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writer import RowWriter
+from kudu_storage.table.row_writes import Operations, Outcomes
 
 if TYPE_CHECKING:
     from kudu_storage.client.change_stream import AsyncChangeStream
+    from kudu_storage.table.protocols import AsyncTableProtocol
 
 _Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
@@ -226,8 +227,27 @@ def connect(masters: str | Iterable[str], **settings: Any) -> Client:
     return Client(masters, **settings)
 
 
-class Table(OpenTable):
-    """An open table, created by Client.table(). Concurrent single-row writes are batched automatically."""
+class Scanner(BaseScanner["Table"], AsyncScanReads):
+    """A scan of a table. `async for` yields its rows in batches that any Arrow library can read.
+
+    Each loop, and each method that reads rows, is a scan of its own.
+    """
+
+    def _batches(self, made_of: Callable[[ColumnBlock], _Batch], spec: ScanSpec | None = None) -> Batches[_Batch]:
+        self._scan = TableScan(self.table.client.cluster, self.table.info, spec or self._spec, tablets=self._tablets)
+        return Batches(self._scan, made_of)
+
+    async def count(self) -> int:
+        """Return the number of rows of the scan. No row is transferred."""
+        return sum([count async for count in self._batches(len, self._counting_spec)])
+
+
+@with_defaults(AsyncTableMethods, timeout=30.0, on_error="collect")
+class Table(OpenTable, AsyncTableMethods[Scanner]):
+    """An open table, created by Client.table(). Concurrent single-row writes are batched automatically.
+
+    Their `timeout` is the client's `write_timeout` by default. Any other is 30 seconds, and `on_error` is "collect".
+    """
 
     def __init__(self, client: Client, info: TableInfo) -> None:
         super().__init__(info)
@@ -236,107 +256,32 @@ class Table(OpenTable):
 
     def _bind(self) -> None:
         """Write through the client's present connections. Raises TabletClosed, WrongLoop."""
-        self._rows = RowWriter(self.client.cluster, self.info, self.client.write_timeout)
-        self._cluster, self._loop = self.client.cluster, asyncio.get_running_loop()
+        cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
+
+        async def send(operations: Operations, timeout_s: float | None) -> Outcomes:
+            deadline = Deadline(default_s if timeout_s is None else timeout_s)
+            written = await cluster.writer.write(info, operations.batch, deadline, conditions_of(operations))
+            return outcomes_of(info, operations, written)
+
+        self._rows = RowWriter(lambda _: info.empty_batch.empty_copy(), send,
+                               lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))
+        self._cluster, self._loop = cluster, asyncio.get_running_loop()
         self.client.row_writers.add(self._rows)
 
-    def _writer(self) -> RowWriter:
+    def _row_writer(self) -> RowWriter:
         running = asyncio.events._get_running_loop()
         if running is not None and (running is not self._loop or self.client._cluster not in (self._cluster, None)):
             self._bind()        # the client was started again, or this is the wrong loop
         return self._rows
 
-    def _write(self, op: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
-        condition = None if expect is None else expectation(self.info.client_schema, expect)
-        return self._writer().write(op, record, condition)
+    async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+        return await write_stream(self.client.cluster, self.info, data, op,
+                                  timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
-    # -- rows in -------------------------------------------------------------------------------------------------------
-    def insert(self, record: Record) -> Awaitable[None]:
-        """Insert one row. Awaiting the result raises RowExists or KuduBadStatus if the write failed."""
-        return self._write(RowOp.INSERT, record)
+    def _scan_keys(self, change: RowChange, timeout: float | None) -> Batches[ColumnBlock]:
+        return self.scan(change.predicates, change.key_names)._for_change(timeout)._batches(lambda block: block)
 
-    def upsert(self, record: Record) -> Awaitable[None]:
-        """Insert one row, or update it if the key already exists. Await the result."""
-        return self._write(RowOp.UPSERT, record)
-
-    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
-        """Update one row. Awaiting the result raises RowNotFound if the key does not exist.
-
-        With `expect`, it raises ConditionFailed unless the stored row has those values.
-        """
-        return self._write(RowOp.UPDATE, record, expect)
-
-    def delete(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
-        """Delete one row, given only its key columns. `expect` and the errors are as for update()."""
-        return self._write(RowOp.DELETE, record, expect)
-
-    def increment(self, key: Any, amounts: Mapping[str, Any]) -> Awaitable[dict[str, Any]]:
-        """Add to numeric columns of one row, as the synchronous client does. Await the result for the new values."""
-        return self._writer().write(RowOp.UPDATE, increment_record(self.info.client_schema, key, amounts), INCREMENT)
-
-    def atomic_batch(self) -> AtomicBatch:
-        """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
-        return AtomicBatch(self.info, lambda rows, conditions: self._writer().write_batch(rows, conditions))
-
-    def insert_ignore(self, record: Record) -> Awaitable[None]:
-        """Insert one row unless its key already exists. Await the result."""
-        return self._write(RowOp.INSERT_IGNORE, record)
-
-    def upsert_ignore(self, record: Record) -> Awaitable[None]:
-        """Upsert one row, but leave the immutable columns of an existing row unchanged. Await the result."""
-        return self._write(RowOp.UPSERT_IGNORE, record)
-
-    def update_ignore(self, record: Record) -> Awaitable[None]:
-        """Update one row if its key exists. Await the result."""
-        return self._write(RowOp.UPDATE_IGNORE, record)
-
-    def delete_ignore(self, record: Record) -> Awaitable[None]:
-        """Delete one row if its key exists. Await the result."""
-        return self._write(RowOp.DELETE_IGNORE, record)
-
-    async def apply_arrow(self, data: Any, kind: str = "upsert", *, timeout: float = 30.0,
-                          error_limit: int = 1000) -> WriteReport:
-        """Write one operation for each row of a data frame or Arrow stream, as the synchronous client does."""
-        return await write_stream(self.client.cluster, self.info, data, kind, timeout_s=timeout,
-                                  error_limit=error_limit)
-
-    async def insert_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
-        """Insert the rows of a data frame or Arrow stream; see apply_arrow()."""
-        return await self.apply_arrow(data, "insert", timeout=timeout, error_limit=error_limit)
-
-    async def upsert_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
-        """Upsert the rows of a data frame or Arrow stream; see apply_arrow()."""
-        return await self.apply_arrow(data, "upsert", timeout=timeout, error_limit=error_limit)
-
-    async def delete_arrow(self, data: Any, *, timeout: float = 30.0, error_limit: int = 1000) -> WriteReport:
-        """Delete rows by key. `data` must have only the primary key columns; see apply_arrow()."""
-        return await self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit)
-
-    # -- by predicate --------------------------------------------------------------------------------------------------
-    async def delete_where(self, where: Predicates, *, timeout: float = 30.0) -> int:
-        """Delete the rows that match the predicates, and return their number, as the synchronous client does."""
-        return await self._change(RowChange.deleting(self.info.client_schema, where), timeout)
-
-    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = 30.0) -> int:
-        """Set columns of the matching rows to the values of a dict by column name. Otherwise like delete_where()."""
-        return await self._change(RowChange.updating(self.info.client_schema, where, values), timeout)
-
-    async def _change(self, change: RowChange, timeout: float) -> int:
-        scanner = self.scanner()._for_change(change, timeout)
-        with change.running():
-            async with contextlib.aclosing(scanner._batches(scanner._spec, lambda block: block)) as keys:
-                async for block in keys:
-                    change.add(await self.apply_arrow(change.frame([block]), change.kind, timeout=timeout))
-        return change.row_count
-
-    # -- rows out ------------------------------------------------------------------------------------------------------
-    async def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:
-        """Return the row with this primary key, or None, as the synchronous client does."""
-        return (await self.get_many([key], at=at, timeout=timeout))[0]
-
-    async def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
-                       timeout: float = 30.0) -> list[Row | None]:
-        """Return a row or None for each key, in the order given, as the synchronous client does."""
+    async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
         return await complete(self._lookup(self.client.cluster, keys, at, timeout))
 
     def scanner(self) -> Scanner:
@@ -350,30 +295,13 @@ class Table(OpenTable):
 
         return AsyncChangeStream(self, since, follow, timeout, poll_interval)
 
-    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> Scanner:
-        """Create and configure a scanner in one step: `await table.scan(table["v"] > 5, ["host"]).to_polars()`."""
-        return self.scanner()._configured(where, columns, limit)
-
     def scan_token_builder(self) -> ScanTokenBuilder:
         """Create a builder of scan tokens, which split a scan among tasks or processes."""
         return ScanTokenBuilder(self)
 
-    async def count(self) -> int:
-        """Return the number of rows. No row data is transferred."""
-        return await self.scanner().count()
 
-    async def to_arrow(self) -> ScanResult:
-        """Return all rows in memory, in a form that any Arrow library can read."""
-        return await self.scanner().to_arrow()
-
-    async def to_polars(self) -> Any:
-        """Return all rows as a polars.DataFrame."""
-        return await self.scanner().to_polars()
-
-    async def to_pandas(self) -> Any:
-        """Return all rows as a pandas.DataFrame."""
-        return await self.scanner().to_pandas()
+if TYPE_CHECKING:
+    _conforms: type[AsyncTableProtocol] = Table
 
 
 class TableAlterer(TableChanges):
@@ -389,53 +317,6 @@ class TableAlterer(TableChanges):
         table, client = self._table, self._table.client
         await client.cluster.catalog.alter(table.info, self.put, client._deadline())
         return await client.open_table(table.name, table.id)
-
-
-class Scanner(BaseScanner[Table]):
-    """A scan of a table. `async for` yields its rows in batches that any Arrow library can read.
-
-    Each loop, and each method that reads rows, is a scan of its own.
-    """
-
-    def _batches(self, spec: ScanSpec, made_of: Callable[[ColumnBlock], _Batch]) -> Batches[_Batch]:
-        self._scan = TableScan(self.table.client.cluster, self.table.info, spec, tablets=self._tablets)
-        return Batches(self._scan, made_of)
-
-    def blocks(self) -> AsyncIterator[ColumnBlock]:
-        """Iterate over the rows as column blocks. Leaving the loop early closes the scan."""
-        return self._batches(self._spec, lambda block: block)
-
-    def xbatches(self) -> AsyncIterator[list[tuple[Any, ...]]]:
-        """Iterate over the rows in batches, each a list of tuples."""
-        return self._batches(self._spec, ColumnBlock.to_tuples)
-
-    def __aiter__(self) -> AsyncIterator[ScanResult]:
-        columns = self._spec.columns
-        return self._batches(self._spec, lambda block: ScanResult(columns, [block]))
-
-    async def count(self) -> int:
-        """Return the number of rows of the scan. No row is transferred."""
-        return sum([count async for count in self._batches(self._counting_spec, len)])
-
-    async def to_arrow(self) -> ScanResult:
-        """Return all rows in memory, in a form that any Arrow library can read."""
-        return ScanResult(self._spec.columns, [block async for block in self.blocks()])
-
-    async def to_tuples(self) -> list[tuple[Any, ...]]:
-        """Return all rows as a list of tuples."""
-        return [row async for batch in self.xbatches() for row in batch]
-
-    read_all_tuples = to_tuples
-    """The synchronous client's name for to_tuples()."""
-
-    async def to_polars(self) -> Any:
-        """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
-        return polars_frame(await self.to_arrow())
-
-    async def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
-                        dtype_backend: DtypeBackend | None = None) -> Any:
-        """Return all rows as a pandas.DataFrame, as the synchronous client does."""
-        return pandas_frame(await self.to_arrow(), dtype_backend, index, coerce_float)
 
 
 class ScanToken(BaseScanToken[Table]):

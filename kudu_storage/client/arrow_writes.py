@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
@@ -138,7 +139,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
         while more and stream.lost is None:
             batch = RowBatch(schema)
             try:
-                more = await asyncio.to_thread(rows.fill, batch, BATCH_BYTES, WRITE_ROWS_MAX)
+                more = await in_thread(rows.fill, batch, BATCH_BYTES, WRITE_ROWS_MAX)
             except Exception as error:          # what came before a value that does not fit is written, too
                 more, failure = False, error
             if batch.count:

@@ -7,18 +7,17 @@
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.write_conditions import BatchConditions
-from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
+from kudu_storage.common.limits import WRITE_ROWS_MAX
+from kudu_storage.table.atomic_batch import BATCH_BYTES, TOO_LARGE
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.operations import WriteOperation
 
-BATCH_BYTES: Final = 16 * MIB       # Only a session whose buffer was enlarged reaches it.
-TOO_LARGE: Final = f"it exceeds one request ({BATCH_BYTES // MIB} MiB or {WRITE_ROWS_MAX} operations)"
 
 
 class Batch:

@@ -2,8 +2,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
@@ -29,17 +27,13 @@ def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout:
                       poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
 
 
-async def _in_thread(function: Callable[[], None], executor: Executor) -> None:
-    await asyncio.get_running_loop().run_in_executor(executor, function)
-
-
 class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
     def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
         self._client = table.client
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)
-        super().__init__(self._feed.rounds, _in_thread)
+        super().__init__(self._feed.rounds)
 
     def _step(self) -> None:
         if self._feed.cluster is not self._client.cluster:

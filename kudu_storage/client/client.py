@@ -44,8 +44,8 @@ from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.errors import ClusterError
+from kudu_storage.process.forks import PerProcess, process_lock
 from kudu_storage.process.process_end import Finalizer
-from kudu_storage.process.process_lock import process_lock
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.rpc.options import ConnectionOptions
@@ -94,7 +94,7 @@ class Client(BaseClient):
         if negotiation_timeout_ms is not None:
             self._options = replace(self._options, connect_s=negotiation_timeout_ms / 1000)
         self._sessions: WeakMembers[Session] = WeakMembers()
-        self._databases: dict[int, Database] = {}       # of sql(), by process: DuckDB's threads do not survive a fork
+        self._database = PerProcess(_new_database)      # of sql(), because DuckDB's threads do not survive a fork
         self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py
         self._set_up()
         try:
@@ -311,13 +311,10 @@ class Client(BaseClient):
     def _sql(self, query: str, params: object, at: int | datetime.datetime | None, strings_as_binary: bool,
              **options: Any) -> Any:
         from kudu_storage.client.sql_catalog import WritableClusterCatalog
-        from kudu_storage.query.connection import Database
         from kudu_storage.query.lost_effects import run_alone
 
-        if os.getpid() not in self._databases:
-            self._databases.setdefault(os.getpid(), Database())
         timestamp = None if at is None else hybrid_time_of(at)
-        database = self._databases[os.getpid()]
+        database = self._database.get()
         return run_alone(database, WritableClusterCatalog(self), query, params, timestamp, strings_as_binary, **options)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False,
@@ -340,6 +337,12 @@ class Client(BaseClient):
 
 async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions, rpc_timeout_s: float) -> Cluster:
     return Cluster(addresses, options, rpc_timeout_s=rpc_timeout_s)
+
+
+def _new_database() -> Database:
+    from kudu_storage.query.connection import Database
+
+    return Database()
 
 
 def _end(loop: SharedLoop, cluster: Cluster, pid: int) -> None:

@@ -2,23 +2,28 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
+from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.plain_values import plain_value
 from kudu_storage.schema.raw_cells import cell_of
-from kudu_storage.schema.row_values import cell_value
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import UNSET, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
+from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.predicates import Predicate, PredicateKind
+from kudu_storage.table.row_writes import RowEncoding
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -49,6 +54,13 @@ class Column(predicates.Column):
         return f"Column({self.name}, parent={self.parent.name}, type={type_name(self.spec)})"
 
 
+def required_timeout(timeout: float | None, what: str) -> float:
+    """A cluster that is down would be retried forever, so its calls refuse None."""
+    if (timeout_s := seconds(timeout)) is None:
+        raise InvalidArgument(f"{what} needs a timeout", advice="a number of seconds")
+    return timeout_s
+
+
 def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
     """Whether a row would take `found` in place of the value. A condition must not: `< 1.5` would become `< 1`."""
     kind, value = column.type.name, plain_value(value)
@@ -60,7 +72,7 @@ def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
 
 
 @unlisted("client", "info")
-class OpenTable:
+class OpenTable(RowEncoding):
     """A table's metadata at the time it was opened."""
 
     def __init__(self, info: TableInfo) -> None:
@@ -106,19 +118,33 @@ class OpenTable:
         """The column whose value an upsert must raise in order to replace a row, or None."""
         return self.info.version_column
 
+    @property
+    def _write_schema(self) -> Schema:
+        return self.info.client_schema
+
+    def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
+                           ) -> WriteOperation:
+        schema = self.info.client_schema
+        row = PartialRow(schema, record)
+        if UNSET in row.values[:self.info.given_key_count]:
+            raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
+                                  advice=", ".join(self.info.schema.primary_keys()))
+        return WriteOperation(kind, schema, tuple(row.values), expect)
+
+    def _new_batch(self, schema: Schema) -> RowBatch:
+        return self.info.empty_batch.empty_copy()
+
     @cached_property
     def _keys(self) -> TableKeys:
         return TableKeys(self.info)
 
     def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
-                timeout: float) -> Lookup:
+                timeout: float | None) -> Lookup:
         """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
         form = self._keys
         wanted = form.wanted(keys if type(keys) is list else values_in(keys, "keys", "get_many([key])", form.names))
         snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
-        if (timeout_s := seconds(timeout)) is None:
-            raise InvalidArgument("a lookup needs a timeout", advice="a number of seconds")
-        return Lookup(cluster, form, wanted, snapshot, timeout_s)
+        return Lookup(cluster, form, wanted, snapshot, required_timeout(timeout, "a lookup"))
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""

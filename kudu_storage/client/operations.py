@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.partial_row import PartialRow, Record
@@ -78,3 +78,6 @@ class DeleteIgnore(WriteOperation):
     """Deletes a row; does nothing if the key does not exist."""
 
     op = RowOp.DELETE_IGNORE
+
+
+BY_KIND: Final = {operation.op: operation for operation in WriteOperation.__subclasses__()}

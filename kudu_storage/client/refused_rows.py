@@ -8,22 +8,42 @@ from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import Router
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.writer import Refused
+from kudu_storage.client.cluster.write_conditions import BatchConditions
+from kudu_storage.client.cluster.writer import NOT_APPLIED, Refused, Written
 from kudu_storage.errors import ConditionFailed, RowError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import decode_row_operations
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.outcomes import row_errors
+from kudu_storage.table.row_writes import Operations, Outcomes
 
 
 def refused_rows(table: TableInfo, batch: RowBatch, refused: Sequence[Refused], kind: int) -> list[RowError]:
     """Return the row errors in the order of the batch. `kind` is the RowOp of all its operations."""
     ordered = sorted(refused, key=lambda one: one.position)
     keys = _keys_of(table, batch, [one.position for one in ordered])
-    return [row_error(table, one, key, kind) for one, key in zip(ordered, keys, strict=True)]
+    return [_row_error(table, one, key, kind) for one, key in zip(ordered, keys, strict=True)]
 
 
-def row_error(table: TableInfo, refused: Refused, key: bytes, kind: int) -> RowError:
+def conditions_of(operations: Operations) -> BatchConditions | None:
+    if operations.conditions or operations.is_atomic:
+        return BatchConditions(operations.conditions, operations.is_atomic)
+    return None
+
+
+def outcomes_of(table: TableInfo, operations: Operations, written: Written) -> Outcomes:
+    """Return the outcomes by position. That of an atomic batch is its first failure, at position 0."""
+    outcomes: Outcomes = {position: values_of(table.client_schema, cells) for position, cells in written.values.items()}
+    refused = sorted(one for one in written.refused if one.message != NOT_APPLIED)
+    keys = _keys_of(table, operations.batch, [one.position for one in refused])
+    for one, key in zip(refused, keys, strict=True):
+        outcomes[one.position] = _row_error(table, one, key, operations.members[one.position].kind)
+    for lost in written.lost:
+        outcomes.update(dict.fromkeys(lost.positions, lost.error))
+    return {0: outcomes[min(outcomes)]} if operations.is_atomic and outcomes else outcomes
+
+
+def _row_error(table: TableInfo, refused: Refused, key: bytes, kind: int) -> RowError:
     """Return the error of one operation. `key` is its encoded key, or empty."""
     error, = row_errors(table.schema, [FailedRow(0, refused.code, refused.message, key)], kind)
     if refused.current is not None:

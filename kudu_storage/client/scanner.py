@@ -35,9 +35,8 @@ from kudu_storage.client.cluster.tablet_scan import (
 )
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.client.locations import TabletServerInfo
-from kudu_storage.client.open_table import OpenTable
+from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
-from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
@@ -51,7 +50,6 @@ from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, po
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
     from kudu_storage.table.protocols import ScannerProtocol
-    from kudu_storage.table.row_changes import RowChange
 
 _Table = TypeVar("_Table", bound=OpenTable)
 # Listed in the order of kudu-python's numbers.
@@ -220,20 +218,10 @@ class BaseScanner(ScanSettings[_Table]):
         """Return the resources that the scan has used on the servers so far, by metric name."""
         return {name: 0 for name in _METRICS} | (self._scan.metrics.totals if self._scan is not None else {})
 
-    def _configured(self, where: Predicates | None, columns: str | Sequence[str] | None, limit: int | None) -> Self:
-        """Apply the arguments of Table.scan()."""
-        if where is not None:
-            self.add_predicate(where)
-        if columns is not None:
-            self.set_projected_column_names(columns)
-        return self if limit is None else self.set_limit(limit)
-
-    def _for_change(self, change: RowChange, timeout: float) -> Self:
+    def _for_change(self, timeout: float | None) -> Self:
         """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
-        if (timeout_s := seconds(timeout)) is None:
-            raise InvalidArgument("a change by predicate needs a timeout", advice="a number of seconds")
-        self._configured(change.predicates, change.key_names, None).set_fault_tolerant()
-        return self._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True)
+        timeout_s = required_timeout(timeout, "a change by predicate")
+        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True)
 
     @property
     def _counting_spec(self) -> ScanSpec:
@@ -431,6 +419,10 @@ class Scanner(BaseScanner["Table"]):
     def _streamed(self) -> Iterator[ColumnBlock]:
         """Claims nothing before the first block is wanted: DuckDB opens streams only to learn the schema."""
         yield from self._claim().blocks()
+
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all remaining rows as dicts by column name."""
+        return self.to_arrow().to_dicts()
 
     def to_polars(self) -> Any:
         """Return all remaining rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""

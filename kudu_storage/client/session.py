@@ -36,15 +36,15 @@ from kudu_storage._native.base.uninterrupted import finalizer, not_reentered, un
 from kudu_storage.client.batcher import Batch, Gathering
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.write_conditions import not_atomic
 from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduStorageError
+from kudu_storage.process.forks import process_lock
 from kudu_storage.process.process_end import at_process_end
-from kudu_storage.process.process_lock import process_lock
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
+from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.operations import FlushMode
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final
 
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.errors import TabletClosed
@@ -73,9 +74,9 @@ class SqlThreads:
     async def close(self) -> None:
         """Interrupt the running statements, and close the synchronous client."""
         await asyncio.gather(*(call.stop() for call in self._calls))
-        await asyncio.to_thread(self._workers.shutdown)
+        await in_thread(self._workers.shutdown)
         if self._client is not None:
-            await asyncio.to_thread(self._client.close)
+            await in_thread(self._client.close)
 
     def _run(self, call: _Call, arguments: Mapping[str, Any]) -> Any:
         with self._connecting:

@@ -1,11 +1,13 @@
 """Validation of arguments at the public API, with uniform error messages. Pure."""
 from __future__ import annotations
 
+import datetime
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 
 
@@ -19,9 +21,11 @@ def bounded(value: Any, what: str, least: int = 0, most: int | None = None) -> i
 
 
 def seconds(value: Any, what: str = "a timeout") -> float | None:
-    """Return a timeout in seconds, or None for no limit. Raises WrongType, and InvalidArgument for NaN."""
+    """Return the seconds of a duration, or None for no limit. Raises WrongType, and InvalidArgument for NaN."""
     if value is None:
         return None
+    if isinstance(value, str | datetime.timedelta) and (spelled := duration_seconds(value)) is not None:
+        return spelled
     try:
         if isinstance(value, str | bytes | bytearray):
             raise TypeError
@@ -33,6 +37,12 @@ def seconds(value: Any, what: str = "a timeout") -> float | None:
     if number != number:
         raise InvalidArgument(f"{what} must be a number of seconds, not NaN")
     return number
+
+
+def milliseconds(value: Any, what: str) -> float | None:
+    """Like seconds(), for an argument whose plain numbers are milliseconds. The result is in seconds."""
+    number = seconds(value, what)
+    return number if number is None or isinstance(value, str | datetime.timedelta) else number / 1000
 
 
 def items(values: Any, what: str, advice: str | None = None) -> list[Any]:

@@ -1,10 +1,7 @@
-"""Formatting of tables and durations for reports and web pages. Pure."""
+"""Formatting of tables and counts for reports and web pages. Pure."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
-
-_UNITS: Final = ((86400, "d", 3600, "h"), (3600, "h", 60, "m"), (60, "m", 1, "s"))
 
 
 def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], *, right: Sequence[int] = ()) -> list[str]:
@@ -15,10 +12,6 @@ def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], *, right
             for row in (headings, *rows)]
 
 
-def duration_text(seconds: float) -> str:
-    """The two largest units: 3d4h, 5m2s, 0.25s. A clock that went back gives 0s."""
-    for size, unit, rest_size, rest_unit in _UNITS:
-        if seconds >= size:
-            whole, rest = divmod(int(seconds), size)
-            return f"{whole}{unit}{rest // rest_size}{rest_unit}"
-    return f"{max(seconds, 0):.3g}s"
+def counted(count: int, noun: str) -> str:
+    """Return "1 row" or "1,200 rows"."""
+    return f"{count:,} {noun}{'s' * (count != 1)}"

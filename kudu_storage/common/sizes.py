@@ -1,4 +1,4 @@
-"""Parsing of byte sizes such as "8MiB", and of integer arguments."""
+"""Byte sizes such as "8MiB", as people write and read them, and integer arguments. Pure."""
 from __future__ import annotations
 
 import operator
@@ -7,8 +7,10 @@ from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument, WrongType
 
-_UNITS: Final = {"": 1, "b": 1, "k": 1024, "kib": 1024, "m": 1024**2, "mib": 1024**2, "g": 1024**3, "gib": 1024**3,
-                 "kb": 1000, "mb": 1000**2, "gb": 1000**3}
+_PREFIXES: Final = "KMGTPE"
+_UNITS: Final[dict[str, int]] = {"": 1, "b": 1} | {
+    prefix.lower() + suffix: base ** power for power, prefix in enumerate(_PREFIXES, 1)
+    for suffix, base in (("", 1024), ("ib", 1024), ("b", 1000))}
 _SIZE: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)\s*\Z")
 
 
@@ -32,3 +34,9 @@ def parse_bytes(size: int | str) -> int:
     if match is None or match[2].lower() not in _UNITS:
         raise InvalidArgument(f"{size!r} is not a valid size", advice='a number of bytes, or text such as "8MiB"')
     return int(float(match[1]) * _UNITS[match[2].lower()])
+
+
+def size_text(count: int) -> str:
+    """Format a size, such as 359 B, 1.4 KiB or 2.0 MiB."""
+    power = min(max(int(count).bit_length() - 1, 0) // 10, len(_PREFIXES)) if count > 0 else 0
+    return f"{count / 1024 ** power:.1f} {_PREFIXES[power - 1]}iB" if power else f"{count} B"

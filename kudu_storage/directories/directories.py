@@ -6,6 +6,7 @@ D2  Each query reads the files as they are then. Replayed tablets are kept for a
 from __future__ import annotations
 
 import datetime
+import functools
 import logging
 import os
 import threading
@@ -36,6 +37,7 @@ from kudu_storage.directories.tables import layout_by_catalog, layout_by_replica
 from kudu_storage.embedded_tablet.view import SharedBlocks
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
+from kudu_storage.process.forks import PerProcess
 from kudu_storage.query.connection import Database, SqlConnection
 from kudu_storage.query.lost_effects import run_alone
 from kudu_storage.query.source import Source
@@ -72,16 +74,14 @@ class Directories(metaclass=UnlistedInClass):
                                         None if history_seconds is None else checked_history_seconds(history_seconds))
         self._lock = threading.RLock()
         self._tables: _Tables | None = None
-        self._databases: dict[int, Database] = {}       # of sql(), by process, because starting one takes long
+        self._database = PerProcess(functools.partial(Database, may_spill=self._may_spill))     # Starting one is slow.
         self._is_closed = False
 
     def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None,
             strings_as_binary: bool = False) -> Any:
         """Return a query's result as a DuckDB relation. The arguments are as for `Client.sql()`."""
-        if os.getpid() not in self._databases:
-            self._databases.setdefault(os.getpid(), Database(may_spill=self._may_spill))
         timestamp = None if at is None else hybrid_time_of(at)
-        return run_alone(self._databases[os.getpid()], self, query, params, timestamp, strings_as_binary)
+        return run_alone(self._database.get(), self, query, params, timestamp, strings_as_binary)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False) -> SqlConnection:
         """Return a DuckDB connection that knows all tables by name. Raises MissingExtra.
@@ -115,7 +115,7 @@ class Directories(metaclass=UnlistedInClass):
         """Release the files and the replayed rows."""
         with self._lock:
             tables, self._tables, self._is_closed = self._tables, None, True
-            self._databases.pop(os.getpid(), None)
+            self._database.drop()
             if tables is not None:
                 tables.close()
 

@@ -22,7 +22,6 @@ from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.wal.asyncio_support import aside
 
 _POLL_S: Final = 0.01
 
@@ -35,7 +34,7 @@ class TabletChangeStream(ChangeStream):
 
     def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], has_lost: Callable[[AppliedPoint], bool],
                  table_name: str, since: str | None, follow: bool, timeout: float) -> None:
-        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow), aside)
+        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow))
         self._source, self._table_name, self._timeout_s = source, table_name, positive_seconds(timeout, "timeout")
         self._has_lost = has_lost
         self._checked: weakref.ref[TabletRows] | None = None    # open rows lose nothing, so one check is enough

@@ -7,7 +7,7 @@ from __future__ import annotations
 import datetime
 import importlib
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
@@ -16,7 +16,7 @@ from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import PointReader
-from kudu_storage.common.arguments import values_in
+from kudu_storage.common.arguments import seconds, values_in
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.opid import AppliedPoint
@@ -25,11 +25,14 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed,
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.process.forks import PerProcess
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.predicates import Column, Predicates
-from kudu_storage.table.result import Row, ScanResult, row_type
-from kudu_storage.tablet.scans.scanner import Scanner, scan_view
+from kudu_storage.table.methods import At, TableReads
+from kudu_storage.table.predicates import Column
+from kudu_storage.table.result import Row, row_type
+from kudu_storage.tablet.scans.local_opener import LocalOpener
+from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener, scan_view
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
 _BATCH_ROWS = 4096
 
 
-class TabletReading(Scannable):
+class TabletReading(TableReads[Scanner], Scannable):
     """The read methods of an open tablet. They are thread-safe."""
 
     _roots: ServerRoots
@@ -65,6 +68,11 @@ class TabletReading(Scannable):
         """The name of the tablet's table."""
         raise NotImplementedError
 
+    @property
+    def name(self) -> str:
+        """Another name of `table_name`, as a cluster's table has it."""
+        return self.table_name
+
     def _close(self, left_by: str | None) -> None:
         """left_by: the name of the exception that ended the tablet's block."""
         raise NotImplementedError
@@ -77,69 +85,50 @@ class TabletReading(Scannable):
 
     def __getitem__(self, column: str | int) -> Column:
         """Return a column for building predicates, as in `t["id"] >= 1`."""
-        schema = self.schema
-        position = schema.find(column) if isinstance(column, str) else whole_number(column, "a column index")
-        if position is None or not 0 <= position < len(schema):
-            raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(schema.names)}")
-        return Column(schema.columns[position])
+        return column_of(self.schema, column)
 
     def scanner(self, timeout: float | None = None) -> Scanner:
         """Return a new scanner. `timeout` limits how long a snapshot scan waits for operations in flight."""
-        rows, clock = self._source
-        rows.require_usable()
-        return Scanner(rows, clock, timeout)
+        return Scanner(self._scan_opener(), timeout)
 
-    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> Scanner:
-        """Create and configure a scanner in one step: `t.scan(t["v"] > 5, ["host"]).to_polars()`."""
-        scanner = self.scanner()
-        if where is not None:
-            scanner.add_predicate(where)
-        if columns is not None:
-            scanner.set_projected_column_names(columns)
-        return scanner if limit is None else scanner.set_limit(limit)
+    def _scan_opener(self) -> ScanOpener:
+        source = self._source
+        source[0].require_usable()
+        return LocalOpener(lambda: source)
 
-    def to_arrow(self) -> ScanResult:
-        """Return all rows in memory, in a form that any Arrow library can read."""
-        return self.scanner().to_arrow()
-
-    def to_polars(self) -> Any:
-        """Return all rows as a polars.DataFrame."""
-        return self.scanner().to_polars()
-
-    def to_pandas(self) -> Any:
-        """Return all rows as a pandas.DataFrame."""
-        return self.scanner().to_pandas()
-
-    def get(self, key: Any, *, at: int | datetime.datetime | None = None) -> Row | None:
+    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float | None = None
+            ) -> Row | None:
         """Return the row with this primary key, or None.
 
         Args:
             key: A value, a sequence of values, or a dict by column name.
             at: An earlier hybrid time (see `now()`), or a datetime with a time zone. By default, all applied operations
                 are visible.
+            timeout: Seconds to wait for the operations in flight before `at`, and for the owner of a shared tablet.
+                None means no limit.
         """
-        rows, snapshot, view = self._read_point(at)
+        rows, snapshot, view = self._read_point(at, timeout)
         try:
             return self._reader_of(view).get(view.keyed, snapshot, key)     # type: ignore[no-any-return]
         except KuduStorageError as error:
             raise rows.explained(error)     # noqa: B904     # as a rule the same error
 
-    def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None) -> list[Row | None]:
+    def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
+                 timeout: float | None = None) -> list[Row | None]:
         """Like `get()`, for several keys: return a row or None for each, in the order given, all from one snapshot.
 
         Keys are looked up in key order, so neighbouring keys cost less.
         """
-        rows, snapshot, view = self._read_point(at)
+        rows, snapshot, view = self._read_point(at, timeout)
         wanted = values_in(keys, "keys", "get_many([key])", view.layout.schema.primary_keys())
         try:
             return self._reader_of(view).get_many(view.keyed, snapshot, wanted)
         except KuduStorageError as error:
             raise rows.explained(error)     # noqa: B904
 
-    def contains(self, key: Any, *, at: int | datetime.datetime | None = None) -> bool:
+    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float | None = None) -> bool:
         """Return whether a row with this key exists, without reading its values. Arguments are as for `get()`."""
-        rows, snapshot, view = self._read_point(at)
+        rows, snapshot, view = self._read_point(at, timeout)
         try:
             return self._reader_of(view).contains(view.keyed, snapshot, key)
         except KuduStorageError as error:
@@ -152,13 +141,15 @@ class TabletReading(Scannable):
             points = self._points = _point_reader(view.layout)
         return points
 
-    def _read_point(self, at: int | datetime.datetime | None) -> tuple[TabletRows, Snapshot, View]:
+    def _read_point(self, at: At, timeout: float | None = None) -> tuple[TabletRows, Snapshot, View]:
         rows, clock = self._source
         rows.require_usable()
+        if timeout is not None:
+            timeout = seconds(timeout)
         if at is None:
             return rows, *rows.read_point(rows.latest)
         moment = hybrid_time_of(at)
-        return rows, *rows.read_point(lambda: clock.snapshot_at(moment))
+        return rows, *rows.read_point(lambda: clock.snapshot_at(moment, timeout))
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
         """Return the tablet's change stream: upserted rows, deleted keys, schema changes and checkpoints.
@@ -243,9 +234,6 @@ class TabletReading(Scannable):
         return result
 
     # -- for query engines ---------------------------------------------------------------------------------------------
-    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        return self.scanner().__arrow_c_stream__(requested_schema)
-
     def sql(self, query: str, *, params: object = None, at: int | datetime.datetime | None = None,
             strings_as_binary: bool = False, writable: bool = False, dry_run: bool = False,
             check_first: bool = False) -> Any:
@@ -257,9 +245,9 @@ class TabletReading(Scannable):
         from kudu_storage.query.connection import Database
         from kudu_storage.query.lost_effects import run_alone
 
-        databases: dict[int, Database] = vars(self).setdefault("_databases", {})     # by process, as a client's
-        database = databases.get(os.getpid()) or databases.setdefault(
-            os.getpid(), Database(may_spill=key_for_writing(os.path.join(self.path, WALS)) is None))
+        wals = os.path.join(self.path, WALS)
+        database: Database = vars(self).setdefault(
+            "_database", PerProcess(lambda: Database(may_spill=key_for_writing(wals) is None))).get()
         timestamp = None if at is None else hybrid_time_of(at)
         return run_alone(database, TabletCatalog(self), query, params, timestamp, strings_as_binary, writable=writable,
                          dry_run=dry_run, check_first=check_first)
@@ -297,6 +285,13 @@ class TabletReading(Scannable):
 
     def __reduce__(self) -> NoReturn:
         raise WrongType("an open tablet cannot be pickled or copied", advice="send its rows or scan results instead")
+
+
+def column_of(schema: Schema, column: str | int) -> Column:
+    position = schema.find(column) if isinstance(column, str) else whole_number(column, "a column index")
+    if position is None or not 0 <= position < len(schema):
+        raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(schema.names)}")
+    return Column(schema.columns[position])
 
 
 def _point_reader(layout: RowLayout) -> PointReader:

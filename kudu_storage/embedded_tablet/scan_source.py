@@ -45,7 +45,7 @@ class TabletSource:
             # The latest rows can always be read, even without history or on a full disk. A snapshot may be refused.
             latest = scanner._opened().moment
             if at.timestamp is None:
-                at.timestamp = scanner._later_moment(latest)
+                at.timestamp = scanner._opener.later_moment(latest)
         if latest > at.timestamp:
             scanner.close()
             scanner = self._scanner(columns, predicates, limit, at).set_snapshot(at.timestamp)
@@ -82,7 +82,7 @@ class TabletCatalog:
     def open_for_writing(self, name: str) -> Target:
         tablet = cast("Tablet", self._tablet)
         return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"),
-                      lambda op: Destination(op, tablet._arrow_writer().new_batch().cell_bytes_max))
+                      lambda op: Destination(op, tablet._writer().new_batch().cell_bytes_max))
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
         from kudu_storage.embedded_tablet.sql_ddl import run_ddl

@@ -17,11 +17,12 @@ import importlib
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
@@ -39,7 +40,7 @@ from kudu_storage.embedded_tablet.tablet_log import TabletLog
 from kudu_storage.embedded_tablet.transaction import Staging, Transaction, abort_transactions
 from kudu_storage.embedded_tablet.view import TabletView
 from kudu_storage.embedded_tablet.which_tablet import check_same, choose, find, wanted_schema
-from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
+from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import TabletFiles
@@ -50,23 +51,27 @@ from kudu_storage.process.forks import notice_fork
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_in, version_column_name
-from kudu_storage.table.operations import KINDS, Record, WriteOperation
+from kudu_storage.table.methods import TableWrites
+from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writes import NewOperations, Operations, Outcomes
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES
+from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.scheduler import Scheduler, process_scheduler, wait_for_dropped
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.arrow_writes import write_arrow
-from kudu_storage.tablet.writes.increments import increment
+from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+from kudu_storage.tablet.writes.row_writes import write_operations
 from kudu_storage.tablet.writes.session import Session
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet.writes.staged_write import StagedWrite
@@ -76,6 +81,9 @@ from kudu_storage.tablet_lifecycle.open_checks import check_group
 from kudu_storage.wal.log import Log, check_log_options
 from kudu_storage.wal.log_directory import ensure_directory
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_shared, check_types
+
+if TYPE_CHECKING:
+    from kudu_storage.table.protocols import TableProtocol
 
 _log = get_logger(__name__)
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention",
@@ -113,15 +121,15 @@ class _Settings:
                    maintenance == "background", history_seconds, limits)
 
 
-class Tablet(TabletReading):
+class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
     """A tablet in Kudu's format, embedded in this process. Use `Tablet.create()` or `Tablet.open()`. It is
     thread-safe.
 
-        with Tablet.create("data", schema) as t:
-            session = t.new_session()
-            session.apply(t.new_insert({"id": 1, "name": "one"}))
-            session.flush()
-            print(t.scanner().add_predicate(t["id"] >= 1).open().read_all_tuples())
+        with Tablet.open("data", create=schema_of({"id": "int64 key", "name": "string"})) as table:
+            table.insert({"id": 1, "name": "one"})
+            print(table.scan(table["id"] >= 1).to_dicts())
+
+    Besides its own errors, a write can raise those of a session's `flush()`.
     """
 
     def __init__(self, roots: ServerRoots, superblock: Superblock, leader: SoleLeader, port: TabletLog,
@@ -140,7 +148,7 @@ class Tablet(TabletReading):
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
     def create(cls, path: str | os.PathLike[str], schema: Schema, *, table_name: str = "table",
-               tablet_id: str | None = None, history_seconds: int | None = None,
+               tablet_id: str | None = None, history_seconds: int | str | None = None,
                fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
                fs_target_data_dirs_per_tablet: int = DATA_DIRS_PER_TABLET, disk: Disk | None = None,
                shared: bool = False, timeout: float | None = None, **options: Any) -> Tablet:
@@ -148,7 +156,7 @@ class Tablet(TabletReading):
 
         Args:
             path: The WAL root: a directory that is empty, does not exist, or holds a file system without that table.
-            schema: The table's schema, from `schema_builder()`.
+            schema: The table's schema, from `schema_of()` or `schema_builder()`.
             table_name: The table's name.
             tablet_id: 32 hexadecimal digits. By default a new id is generated.
             fs_data_dirs, fs_metadata_dir: As for `open()`, if they differ from `path`.
@@ -165,6 +173,7 @@ class Tablet(TabletReading):
         """
         notice_fork()
         _check_options(options, schema)
+        history_seconds = None if history_seconds is None else checked_history_seconds(history_seconds)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         check_shared(shared, read_only=False, disk=disk, timeout=timeout)
         if shared:
@@ -385,7 +394,7 @@ class Tablet(TabletReading):
             self._leader.end_transactions()
             abort_transactions(self)
             self._end_expiry()
-            sessions = ClosingSessions(self._leader, left_by)
+            sessions = ClosingSessions(self._rows, left_by)
             interrupt = None
             try:
                 with interruptible:
@@ -482,7 +491,7 @@ class Tablet(TabletReading):
         require_no_transaction(self.tablet_id)
         return self._maintenance.alter(alterer, timeout=seconds(timeout))
 
-    def set_history_seconds(self, history_seconds: int, *, timeout: float | None = None) -> None:
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: float | None = None) -> None:
         """Durably change the time for which overwritten row versions are kept; -1 means forever.
 
         A longer time does not bring back versions that were already dropped. This is an alteration of the table, with
@@ -507,59 +516,36 @@ class Tablet(TabletReading):
                        error_limit=bounded(error_limit, "the number of errors to keep"),
                        flush_interval=seconds(flush_interval, "an interval") or 0.0)
 
-    def new_insert(self, record: Record = None) -> WriteOperation:
-        """Return an INSERT operation, which fails if the key exists. `record` is a dict by column name, or a
-        sequence of values in column order. Pass the operation to `Session.apply()`."""
-        return self._new_operation("insert", record)
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
+        return WriteOperation(kind, self._rows.columns.schema, record, expect)
 
-    def new_insert_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
-        return self._new_operation("insert_ignore", record)
+    _checked_operation = _new_operation
 
-    def new_upsert(self, record: Record = None) -> WriteOperation:
-        """Return an UPSERT operation, which inserts the row or updates the existing one."""
-        return self._new_operation("upsert", record)
+    @property
+    def _write_schema(self) -> Schema:
+        return self._rows.columns.schema
 
-    def new_upsert_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an UPSERT_IGNORE operation, an upsert that ignores updates of immutable columns."""
-        return self._new_operation("upsert_ignore", record)
+    @property
+    def _known_name(self) -> str:
+        return self.table_name
 
-    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        """Return an UPDATE operation, which fails if the key does not exist. With `expect`, a dict by column name, it
-        fails with ConditionFailed unless the row has these values."""
-        return self._new_operation("update", record, expect)
+    def _new_batch(self, schema: Schema) -> RowBatch:
+        return self._writer().new_batch(schema)
 
-    def new_update_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
-        return self._new_operation("update_ignore", record)
+    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+        if not operations.is_atomic:
+            return write_operations(self._writer(), operations, seconds(timeout))
+        with self.transaction(timeout=timeout) as transaction:
+            for operation in operations.members:
+                transaction.apply(operation)
+        return {}
 
-    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        """Return a DELETE operation, which fails if the key does not exist. With `expect`, a dict by column name, it
-        fails with ConditionFailed unless the row has these values."""
-        return self._new_operation("delete", record, expect)
+    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+        return write_arrow(self._writer(), data, text(op, "op", '"upsert", "insert" and the like'),
+                           timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"))
 
-    def new_delete_ignore(self, record: Record = None) -> WriteOperation:
-        """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
-        return self._new_operation("delete_ignore", record)
-
-    def _new_operation(self, kind: str, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        return WriteOperation(KINDS[kind], self._rows.columns.schema, record, expect)
-
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> dict[str, Any]:
-        """Atomically add to columns of one row, and return their new values once they are durable. NULL counts as 0.
-
-        Args:
-            key: The primary key, as for `get()`.
-            amounts: What to add to integer, decimal or floating-point columns, by name. An amount may be negative.
-            timeout: Seconds to wait for other writers and for the log; None means no limit.
-
-        Raises:
-            RowNotFound: No row has this key.
-            RowInvalid: A sum does not fit its column. The row was not changed.
-            WaitTimeout: The increment may still be applied.
-            NoSpace, LogPoisoned, TabletClosed: As for a session's flush, but nothing is kept for a retry.
-        """
-        return increment(self._writer(), key, amounts, seconds(timeout))
+    def _scan_keys(self, change: RowChange, timeout: float | None) -> Scanner:
+        return self.scan(change.predicates, change.key_names)
 
     def transaction(self, *, timeout: float | None = None) -> Transaction:
         """Return a serializable transaction for a `with` block. Other writers wait during the block; readers do not.
@@ -582,71 +568,12 @@ class Tablet(TabletReading):
         return Transaction(self, None if timeout is None else seconds(timeout))
 
     def _new_staging(self) -> Staging:
-        return StagedWrite(self._writer(), self._reader_of)
+        self._rows.require_usable()
+        return StagedWrite(self._leader, self._reader_of)
 
-    def _writer(self) -> SoleLeader:
+    def _writer(self) -> AnyLeader:
         self._rows.require_usable()
         return self._leader
-
-    def _arrow_writer(self) -> SoleLeader:
-        return self._leader
-
-    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: Literal["raise", "collect"] = "raise",
-                    timeout: float | None = None, error_limit: int = 1000) -> WriteReport:
-        """Apply one operation for each row of an Arrow stream. The rows are durable and readable on return.
-
-        Args:
-            data: Any object with `__arrow_c_stream__`, such as a table or frame of pyarrow, polars, pandas or DuckDB.
-            op: "insert", "upsert", "update" or "delete", optionally with the suffix "_ignore".
-            on_error: "raise" raises RowErrors if rows were rejected; "collect" returns the errors in the report.
-            timeout: Seconds to wait for the log; None means no limit.
-            error_limit: The number of row errors to keep.
-
-        Raises:
-            InvalidArgument: The columns or a value do not fit. Earlier rows are written, and the error says how many.
-            RowErrors: Some rows were rejected. All others were applied.
-            NoSpace, WaitTimeout, LogPoisoned, TabletClosed: As for a session's flush.
-        """
-        if on_error not in ("raise", "collect"):
-            raise InvalidArgument(f"unknown on_error mode {on_error!r}", advice='"raise" or "collect"')
-        report = write_arrow(self._arrow_writer(), data, text(op, "op", '"upsert", "insert" and the like'),
-                             timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"))
-        if report.refused and on_error == "raise":
-            raise RowErrors(report.errors, report.refused)
-        return report
-
-    def upsert_arrow(self, data: Any, *, timeout: float | None = None) -> int:
-        """Upsert the rows with `apply_arrow()`, and return their number."""
-        return self.apply_arrow(data, "upsert", timeout=timeout).rows
-
-    def insert_arrow(self, data: Any, *, timeout: float | None = None, error_limit: int = 1000) -> int:
-        """Insert the rows with `apply_arrow()`, and return their number."""
-        return self.apply_arrow(data, "insert", timeout=timeout, error_limit=error_limit).rows
-
-    def delete_arrow(self, data: Any, *, timeout: float | None = None, error_limit: int = 1000) -> int:
-        """Delete rows by key with `apply_arrow()`, and return their number. `data` must have only the key columns."""
-        return self.apply_arrow(data, "delete", timeout=timeout, error_limit=error_limit).rows
-
-    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
-        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
-
-        Args:
-            where: A predicate, several joined by `&`, or a list of them that is not empty.
-            timeout: Seconds to wait for the log; None means no limit.
-
-        Raises:
-            InvalidArgument: An argument does not fit the table. No row was changed.
-            NoSpace, WaitTimeout, LogPoisoned, TabletClosed: Some rows may be changed, and the call can be repeated.
-        """
-        return self._change(RowChange.deleting(self.schema, where), timeout)
-
-    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
-        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
-        return self._change(RowChange.updating(self.schema, where, values), timeout)
-
-    def _change(self, change: RowChange, timeout: float | None) -> int:
-        with self.scan(change.predicates, change.key_names) as scanner, change.running():
-            return change.add(self.apply_arrow(change.frame(scanner.blocks()), change.kind, timeout=timeout))
 
     # -- expiry --------------------------------------------------------------------------------------------------------
     def expire_rows(self, *, timeout: float | None = None) -> int:
@@ -761,11 +688,18 @@ class ReadOnlyTablet(TabletView, Tablet):
     def _version_column(self) -> str | None:
         return version_column_name(self.schema, self._now.version_column_id)
 
+    def _writer(self) -> AnyLeader:
+        raise self._refusal("a write")
+
 
 refuse(ReadOnlyTablet, methods=(
     "new_session", "apply_arrow", "upsert_arrow", "insert_arrow", "delete_arrow", "delete_where", "update_where",
     "new_table_alterer", "alter", "flush", "compact", "hold_files", "set_history_seconds", "expire_rows", "increment",
     "transaction"), properties=("maintenance", "maintained"))
+
+
+if TYPE_CHECKING:
+    _conforms: type[TableProtocol] = Tablet
 
 
 class TableAlterer(SchemaAlterer):
@@ -813,6 +747,8 @@ def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[st
                      fs_metadata_dir=os.path.realpath(roots.metadata_root) if fs_metadata_dir else "")
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
+    if options.get("history_seconds") is not None:      # An owner of release 0.4 takes only a number.
+        arguments["history_seconds"] = checked_history_seconds(options["history_seconds"])
     log_options = check_log_options(**_log_options(options))
     if log_options.archive is not None:
         arguments.update(log_options.archive.arguments)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -22,7 +22,6 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.ports import Token
 from kudu_storage.tablet_lifecycle.read_times import ReadTimes
 from kudu_storage.wal.anchors import Anchor
-from kudu_storage.wal.asyncio_support import aside
 from kudu_storage.wal.log import Log
 
 
@@ -149,9 +148,6 @@ class TabletLog:
 
     def promise(self, time: int) -> None:
         self._read_times.promise(time)
-
-    async def aside(self, function: Callable[[], object]) -> None:
-        await aside(function)
 
     def stats(self) -> dict[str, Any]:
         return self.log.stats()

@@ -49,7 +49,8 @@ from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import RowsToRead, rows_to_read
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.table.conditions import version_column_id
-from kudu_storage.tablet.scans.scanner import Scanner
+from kudu_storage.tablet.scans.local_opener import LocalOpener
+from kudu_storage.tablet.scans.scanner import ScanOpener
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.tablet.stores.lineage import Lineage
@@ -253,10 +254,10 @@ class TabletView(TabletReading):
             return lineage.contradicts(point) or (
                 rows.is_sole_voter and max(log.last.index, rows.applied_index) < point.op_index)
 
-    def scanner(self, timeout: float | None = None) -> Scanner:
-        """Return a new scanner, which reads the view as it is when the scan is opened."""
+    def _scan_opener(self) -> ScanOpener:
+        """A scanner reads the view as it is when the scan is opened."""
         self._rows.require_usable()
-        return Scanner(*self._source, timeout, source=lambda: self._source)
+        return LocalOpener(lambda: self._source)
 
     def __repr__(self) -> str:
         if self.closed:

@@ -93,7 +93,7 @@ def wanted_schema(create: object) -> Schema | None:
         return None
     if not isinstance(create, Schema):
         raise WrongType(f"create must be the schema of the table to create, not {create!r:.80}",
-                        advice="create=builder.build(), with a builder from kudu_storage.client.schema_builder()")
+                        advice="create=schema_of(...), or create=builder.build() with a builder from schema_builder()")
     return create
 
 

@@ -17,7 +17,8 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
-from kudu_storage.fs.files.pb_container import as_text, read_single, replace_file, write_single
+from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import enum_name, enum_number, pb
 
 TYPE: Final = "kudu.consensus.ConsensusMetadataPB"

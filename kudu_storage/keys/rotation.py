@@ -38,7 +38,7 @@ from kudu_storage.fs.files.layout import (
     WALS,
     superblocks_in,
 )
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.files.server_keys import ENCRYPTED_DIRECTORIES, instance_file_of, not_encrypted, unlock
 from kudu_storage.fs.instance import read_instance, write_instance
 from kudu_storage.fs.ownership import check_owner_of

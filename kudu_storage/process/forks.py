@@ -3,8 +3,11 @@ from __future__ import annotations
 
 import _thread
 import os
+import threading
 from collections.abc import Callable
+from typing import Generic, TypeVar
 
+_T = TypeVar("_T")
 _hooks: list[Callable[[], None]] = []
 _pid = os.getpid()
 _noticing = _thread.RLock()
@@ -21,6 +24,30 @@ def notice_fork() -> None:
         with _noticing:
             if _pid != os.getpid():
                 _run_hooks()
+
+
+class PerProcess(Generic[_T]):
+    """A value of which each process creates its own at the first use, such as a lock that a fork may have copied held.
+
+    A child keeps its parent's value, because finalizing that could wait for threads that the child does not have.
+    Threads that race may each create one, but all get the same.
+    """
+
+    def __init__(self, create: Callable[[], _T]) -> None:
+        self._create = create
+        self._values: dict[int, _T] = {}
+
+    def get(self) -> _T:
+        pid = os.getpid()
+        return self._values[pid] if pid in self._values else self._values.setdefault(pid, self._create())
+
+    def drop(self) -> None:
+        """Release this process's value, if it has one."""
+        self._values.pop(os.getpid(), None)
+
+
+# Under it, an object that a fork has inherited is set up again for the child.
+process_lock = PerProcess(lambda: threading.RLock()).get
 
 
 def _run_hooks() -> None:

@@ -15,6 +15,8 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from kudu_storage.process.forks import PerProcess
+
 # DuckDB gets this long to notice the signal itself. Interrupts then repeat, because a query that begins clears them.
 _INTERVAL_S: Final = 0.1
 _Result = TypeVar("_Result")
@@ -50,16 +52,14 @@ class _Watcher:
                 interrupt()
 
 
-@functools.cache
-def _watcher_of(pid: int) -> _Watcher:
-    return _Watcher()
+_watcher = PerProcess(_Watcher)
 
 
 def interruptible(function: Callable[[], _Result], connection: Any) -> _Result:
     """Return what the function returns. Ctrl-C interrupts the DuckDB connection meanwhile, if it is to raise at all."""
     if threading.current_thread() is not threading.main_thread() or not _raises(signal.getsignal(signal.SIGINT)):
         return function()
-    watcher = _watcher_of(os.getpid())
+    watcher = _watcher.get()
     if watcher.interrupt is not None:
         return function()
     other_fd = signal.set_wakeup_fd(watcher.wakeup_fd)

@@ -22,6 +22,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeAlias
 
+from kudu_storage.background.blocking import in_daemon_thread
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     BadFrame,
@@ -34,7 +35,6 @@ from kudu_storage.errors import (
     RpcBackpressure,
     RpcError,
 )
-from kudu_storage.rpc.blocking_work import run_aside
 from kudu_storage.rpc.core.codes import is_fatal, remote_error
 from kudu_storage.rpc.core.framing import CALL_ID_MAX, Frame, Method, Payload, parse_response
 from kudu_storage.rpc.core.outbound_call import Call, Calling
@@ -198,7 +198,7 @@ class ClientConnection(Calling):
             if due is None:
                 return
             if isinstance(due, Work):
-                run_aside(self._loop, due.run, self._worked)
+                in_daemon_thread(self._loop, due.run, self._worked)
                 return
             if self._reader.pending_bytes:
                 raise BadFrame("the server sent unencrypted bytes after the TLS handshake")

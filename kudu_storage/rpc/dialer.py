@@ -14,7 +14,7 @@ import socket
 from contextlib import suppress
 from typing import Any, Final
 
-from kudu_storage.rpc.blocking_work import run_aside
+from kudu_storage.background.blocking import in_daemon_thread
 
 RESOLVE_AGAIN_S: Final = 1.0
 NEXT_ADDRESS_S: Final = 0.25        # RFC 8305's connection attempt delay
@@ -102,7 +102,7 @@ class Dialer:
 
         if isinstance(found, socket.gaierror):      # the host is a name, not an IP address
             try:
-                run_aside(self._loop, look_up_name, lambda: lookup.set_result(found))
+                in_daemon_thread(self._loop, look_up_name, lambda: lookup.set_result(found))
                 return lookup
             except RuntimeError:                    # the interpreter is exiting and starts no more threads
                 look_up_name()

@@ -26,9 +26,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from kudu_storage.background.blocking import in_daemon_thread, in_thread
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
-from kudu_storage.rpc.blocking_work import run_aside, run_blocking
+from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.core.codes import RpcCode, extensions_for
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
 from kudu_storage.rpc.core.inbound_call import Serving
@@ -39,7 +40,6 @@ from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.options import ServerOptions
-from kudu_storage.rpc.parent_sockets import keep_from_children
 from kudu_storage.rpc.services import Answer, CallRefused, Request, Requests, ServiceRegistry
 from kudu_storage.rpc.tls_link import TlsLink
 
@@ -188,7 +188,7 @@ class ServerConnection(Serving):
             self._link.send(Outgoing((reply,), len(reply)), now=True)
         due = self._negotiation.due
         if isinstance(due, Work):
-            run_aside(self._loop, due.run, self._worked)
+            in_daemon_thread(self._loop, due.run, self._worked)
         elif due is not None:
             self._link = link = TlsLink(self._loop, self._link, due, self)
             # In TLS 1.3 a client continues without a response. What it sent since counts only if it can be decrypted.
@@ -444,8 +444,8 @@ class Server:
 
     async def start(self, host: str = "127.0.0.1", port: int = 0) -> tuple[str, int]:
         """Listen on every address of `host`, and return the first. With port 0, the kernel chooses a port."""
-        for family, kind, protocol, _, address in await run_blocking(
-                self._loop, socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE):
+        for family, kind, protocol, _, address in await in_thread(
+                socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE):
             try:
                 self._listen(socket.socket(family, kind, protocol), address)
             except OSError as error:

@@ -7,39 +7,42 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import InvalidArgument, ViewOutdated
+from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.shared.link import Handle
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
-from kudu_storage.tablet.scans.scanner import Scanner, ScanRequest
-from kudu_storage.tablet.stores.ports import ReadClock
-from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.wal.asyncio_support import aside
+from kudu_storage.tablet.scans.scanner import ScanRequest
 
 
-class GuestScanner(Scanner):
-    def __init__(self, rows: GuestRows, timeout: float | None) -> None:
-        super().__init__(cast(TabletRows, rows), cast(ReadClock, None), timeout)
-        self._guest_rows = rows
+class GuestOpener:
+    """Implements ScanOpener."""
 
-    def _open(self) -> OpenScan:
-        request = self._request()
-        return _GuestScan(self._guest_rows, request._replace(wanted=replace(request.wanted, ordered=True)))
+    def __init__(self, rows: GuestRows) -> None:
+        self._rows, self.tablet_id = rows, rows.tablet_id
 
-    def _later_moment(self, latest: int) -> int:
+    @property
+    def schema(self) -> Schema:
+        return self._rows.schema
+
+    def open_scan(self, request: ScanRequest) -> OpenScan:
+        self._rows.require_usable()
+        return _GuestScan(self._rows, request._replace(wanted=replace(request.wanted, ordered=True)))
+
+    def later_moment(self, latest: int) -> int:
         return latest       # The owner has done that for an ordered scan.
 
 
 class _GuestScan(OpenScan):
     def __init__(self, rows: GuestRows, request: ScanRequest) -> None:
-        self._rows, self._link = cast(TabletRows, rows), rows.link
+        self._rows, self._link = rows, rows.link
         self._wanted = replace(request.wanted, predicates=list(request.wanted.predicates))
         self._timeout = request.timeout
         self._known = 0, request.wanted.after
@@ -105,7 +108,7 @@ class GuestChangeStream(ChangeStream):
     """The guest keeps the stream's state, so another owner repeats the round in progress, as after an error."""
 
     def __init__(self, rows: GuestRows, since: str | None, follow: bool, timeout: float) -> None:
-        super().__init__(Rounds(rows.tablet_id, rows.description.table_name, since, follow=follow), aside)
+        super().__init__(Rounds(rows.tablet_id, rows.description.table_name, since, follow=follow))
         self._link, self._timeout_s = rows.link, positive_seconds(timeout, "timeout")
         self._handle: Handle | None = None
 

@@ -1,4 +1,4 @@
-"""Sends the batches of one session, or of one Arrow stream, to a tablet's owner. It stands in for SoleLeader.
+"""Sends the batches of one session, or of one Arrow stream, to a tablet's owner. It implements Leader.
 
 One batch is in flight at a time, so a later batch is never applied without an earlier one that failed.
 """
@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Generator
-from typing import Any, Final
+from typing import Any
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
@@ -25,11 +25,9 @@ from kudu_storage.shared.guest_rows import GuestRows
 from kudu_storage.table.conditions import Cells
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
 
-_SCHEMA_ERRORS_MAX: Final = 1000
-
 
 class GuestOperation:
-    """A batch that was sent. It stands in for InFlight and for its token, whose errors settle() raises."""
+    """A batch that was sent. It implements SentBatch and is its own token, whose errors settle() raises."""
 
     def __init__(self, call: Call, batch: RowBatch, number: int, tablet_id: str) -> None:
         self._tablet_id = tablet_id
@@ -48,7 +46,13 @@ class GuestOperation:
     def settled(self) -> bool:
         return self.call.poll()
 
-    acknowledged = settled
+    @property
+    def acknowledged(self) -> bool:
+        return self.call.poll()
+
+    @property
+    def done(self) -> bool:
+        return self.call.poll()
 
     @property
     def error(self) -> BaseException | None:
@@ -121,6 +125,5 @@ class GuestLeader:
         except SchemaMismatch as error:
             assert operation.batch is not None
             operation.failed_count = count = operation.batch.count
-            operation.failures = [FailedRow(number, RowInvalid.code, error.detail, b"")
-                                  for number in range(min(count, _SCHEMA_ERRORS_MAX))]
+            operation.failures = [FailedRow(number, RowInvalid.code, error.detail, b"") for number in range(count)]
         return operation

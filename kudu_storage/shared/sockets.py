@@ -1,11 +1,7 @@
-"""The Unix socket in a shared directory: how to connect to it, and what a fork does to it.
-
-A forked child closes its copies of these sockets, which would otherwise hide its parent's death from the other end.
-"""
+"""The Unix socket in a shared directory, and the connections to it. A forked child does not keep them open."""
 from __future__ import annotations
 
 import _socket
-import _thread
 import contextlib
 import os
 import socket
@@ -14,16 +10,11 @@ from collections.abc import Iterator
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.process.parent_sockets import own_socket
 
 
 class Socket(_socket.socket):
     """Unlike `socket.socket`, it is never gevent's. Unlike its base class, it can be referenced weakly."""
-
-
-_sockets: WeakMembers[Socket] = WeakMembers()
-_forking = _thread.RLock()      # No thread forks between the creation of a socket and its entry in `_sockets`.
 
 
 def listen(directory: str, rights: Rights) -> Socket:
@@ -45,9 +36,7 @@ def listen(directory: str, rights: Rights) -> Socket:
 
 def accept(listener: Socket) -> Socket:
     """Raises BlockingIOError if no connection waits, or OSError."""
-    with _forking:
-        accepted = Socket(socket.AF_UNIX, fileno=listener._accept()[0])      # type: ignore[attr-defined]
-        _sockets.add(accepted)
+    accepted = own_socket(lambda: Socket(socket.AF_UNIX, fileno=listener._accept()[0]))    # type: ignore[attr-defined]
     accepted.settimeout(None)
     return accepted
 
@@ -74,9 +63,7 @@ def connect(directory: str) -> Socket | None:
 
 
 def _new_socket() -> Socket:
-    with _forking:
-        made = Socket(socket.AF_UNIX)
-        _sockets.add(made)
+    made = own_socket(lambda: Socket(socket.AF_UNIX))
     made.settimeout(None)       # The program may have set a default.
     return made
 
@@ -89,16 +76,3 @@ def _address_in(directory: str) -> Iterator[str]:
         yield f"/proc/self/fd/{fd}/{OWNER_SOCKET_NAME}"
     finally:
         os.close(fd)
-
-
-def _close_in_child() -> None:
-    global _forking
-    _forking = _thread.RLock()
-    for inherited in _sockets:
-        _sockets.discard(inherited)
-        if inherited.fileno() >= 0:
-            os.close(inherited.detach())
-
-
-os.register_at_fork(before=lambda: _forking.acquire(), after_in_parent=lambda: _forking.release())
-after_fork_in_child(_close_in_child)

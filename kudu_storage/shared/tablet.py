@@ -4,8 +4,8 @@ from __future__ import annotations
 import contextlib
 import datetime
 import functools
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kudu_storage.common.arguments import seconds, values_in
 from kudu_storage.common.hybrid_time import hybrid_time_of
@@ -17,9 +17,10 @@ from kudu_storage.embedded_tablet.transaction import Staging, abort_transactions
 from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.shared.guest_rows import Description, GuestRows
-from kudu_storage.shared.guest_scans import GuestChangeStream, GuestScanner
+from kudu_storage.shared.guest_scans import GuestChangeStream, GuestOpener
 from kudu_storage.shared.guest_transaction import GuestStaging
 from kudu_storage.shared.guest_writes import GuestLeader
 from kudu_storage.shared.link import Link
@@ -27,17 +28,18 @@ from kudu_storage.shared.membership import Membership
 from kudu_storage.shared.service import Arguments
 from kudu_storage.shared.tablet_log import TabletLog
 from kudu_storage.shared.tablet_service import TabletService
-from kudu_storage.table.operations import KINDS, Record, WriteOperation
+from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row, _row
+from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writes import Operations, Outcomes
 from kudu_storage.tablet.maintenance.operations import Done
-from kudu_storage.tablet.scans.scanner import Scanner
+from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 from kudu_storage.tablet.stores.history import checked_history_seconds
+from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
-from kudu_storage.tablet.writes.session import Session, new_operation
-from kudu_storage.tablet.writes.sole_leader import SoleLeader
+from kudu_storage.tablet.writes.session import Session
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import LogOptions
 
@@ -116,7 +118,7 @@ class SharedTablet(Tablet):
         abort_transactions(self)
         if (service := self._membership.local) is not None:
             self._guest.description = Description(*service.describe())
-        sessions = ClosingSessions(cast(SoleLeader, GuestLeader(self._guest)), left_by)
+        sessions = ClosingSessions(self._guest, left_by)
         try:
             try:
                 sessions.flush()
@@ -137,7 +139,8 @@ class SharedTablet(Tablet):
         return self._describe().table_name if (own := self._own) is None else own.table_name
 
     def _version_column(self) -> str | None:
-        return cast(str | None, self._call("_version_column"))
+        name: str | None = self._call("_version_column")
+        return name
 
     def _describe(self) -> Description:
         return self._guest.description if self.closed else self._guest.describe()
@@ -159,41 +162,44 @@ class SharedTablet(Tablet):
         return f"<Tablet {self.tablet_id} in {self.path!r}, {role}>"
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def _writer(self) -> SoleLeader:
+    def _writer(self) -> AnyLeader:
         if (own := self._own) is not None:
             return own._writer()
         rows = self._guest
         rows.require_usable()
-        return cast(SoleLeader, GuestLeader(rows))
-
-    def _arrow_writer(self) -> SoleLeader:
-        if self._own is None:
-            self._describe()
-        return self._writer()
+        return GuestLeader(rows)
 
     def new_session(self, *arguments: Any, **options: Any) -> Session:
         return self._keeping(super().new_session(*arguments, **options))
 
-    def _new_operation(self, kind: str, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         if (service := self._membership.link.local) is not None:
-            return WriteOperation(KINDS[kind], service.tablet._rows.schema, record, expect)
-        return self._guest.with_schema(lambda schema: new_operation(schema, kind, record, expect))
+            return WriteOperation(kind, service.tablet._rows.schema, record, expect)
+        return self._guest.with_schema(lambda schema: WriteOperation(kind, schema, record, expect))
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> dict[str, Any]:
-        with limited(seconds(timeout)):
-            return super().increment(key, amounts, timeout=timeout)
+    _checked_operation = _new_operation
 
-    def apply_arrow(self, *arguments: Any, timeout: float | None = None, **options: Any) -> WriteReport:
-        with limited(seconds(timeout)):
-            return super().apply_arrow(*arguments, timeout=timeout, **options)
+    @property
+    def _write_schema(self) -> Schema:
+        return self._guest.schema if (own := self._own) is None else own.schema
 
-    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
-        with limited(seconds(timeout)):
-            return super().delete_where(where, timeout=timeout)
+    @property
+    def _known_name(self) -> str:
+        return self._guest.description.table_name if (own := self._own) is None else own.table_name
 
-    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
         with limited(seconds(timeout)):
-            return super().update_where(where, values, timeout=timeout)
+            return super()._write_operations(operations, timeout)
+
+    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+        with limited(seconds(timeout)):
+            if self._own is None:
+                self._describe()
+            return super()._write_arrow(data, op, timeout, error_limit)
+
+    def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+        with limited(seconds(timeout)):
+            return super()._change(lambda _: change_of(self.schema), timeout)
 
     def _new_staging(self) -> Staging:
         return GuestStaging(self._guest) if (own := self._own) is None else own._new_staging()
@@ -213,7 +219,7 @@ class SharedTablet(Tablet):
             self._describe()
         return schema
 
-    def set_history_seconds(self, history_seconds: int, *, timeout: float | None = None) -> None:
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: float | None = None) -> None:
         require_no_transaction(self.tablet_id)
         self._call("set_history_seconds", history_seconds=checked_history_seconds(history_seconds),
                    timeout=seconds(timeout))
@@ -232,39 +238,44 @@ class SharedTablet(Tablet):
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def scanner(self, timeout: float | None = None) -> Scanner:
-        if (own := self._own) is not None:
-            return self._keeping(own.scanner(timeout))
-        with limited(seconds(timeout)):
-            self._guest.describe()
-        return self._keeping(GuestScanner(self._guest, timeout))
+        if self._own is None:
+            with limited(seconds(timeout)):
+                self._guest.describe()
+        return self._keeping(super().scanner(timeout))
 
-    def get(self, key: Any, *, at: _At = None) -> Row | None:
+    def _scan_opener(self) -> ScanOpener:
+        return GuestOpener(self._guest) if (own := self._own) is None else own._scan_opener()
+
+    def get(self, key: Any, *, at: _At = None, timeout: float | None = None) -> Row | None:
         link = self._membership.link
-        if link.local is None and at is None and (found := link.ask("get", self._plain(key))) is not None:
+        if link.local is None and at is None and timeout is None \
+                and (found := link.ask("get", self._plain(key))) is not None:
             return _row(*found) if found else None
         if (service := self._membership.local) is not None:
-            return service.tablet.get(key, at=at)
-        return cast(Row | None, self._look_up("get", self._plain(key), at))
+            return service.tablet.get(key, at=at, timeout=timeout)
+        row: Row | None = self._look_up("get", self._plain(key), at, timeout)
+        return row
 
-    def get_many(self, keys: Iterable[Any], *, at: _At = None) -> list[Row | None]:
+    def get_many(self, keys: Iterable[Any], *, at: _At = None, timeout: float | None = None) -> list[Row | None]:
         if (own := self._own) is not None:
-            return own.get_many(keys, at=at)
+            return own.get_many(keys, at=at, timeout=timeout)
         rows = self._guest
         wanted = values_in(keys, "keys", "get_many([key])", rows.schema.primary_keys())
-        return list(self._look_up("get_many", [rows.plain_key(key) for key in wanted], at))
+        return list(self._look_up("get_many", [rows.plain_key(key) for key in wanted], at, timeout))
 
-    def contains(self, key: Any, *, at: _At = None) -> bool:
+    def contains(self, key: Any, *, at: _At = None, timeout: float | None = None) -> bool:
         if (service := self._membership.local) is not None:
-            return service.tablet.contains(key, at=at)
+            return service.tablet.contains(key, at=at, timeout=timeout)
         key = self._plain(key)
-        found = self._membership.link.ask("look_up", "contains", key, None) if at is None else None
-        return bool(self._look_up("contains", key, at) if found is None else found)
+        found = self._membership.link.ask("look_up", "contains", key, None) if at is None and timeout is None else None
+        return bool(self._look_up("contains", key, at, timeout) if found is None else found)
 
     def _plain(self, key: Any) -> object:
         return key if type(key) is int or type(key) is str else self._guest.plain_key(key)
 
-    def _look_up(self, name: str, keys: object, at: _At) -> Any:
-        return self._membership.link.call("look_up", name, keys, _hybrid_time(at))
+    def _look_up(self, name: str, keys: object, at: _At, timeout: float | None) -> Any:
+        with limited(seconds(timeout)):
+            return self._membership.link.call("look_up", name, keys, _hybrid_time(at))
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
         if (own := self._own) is not None:

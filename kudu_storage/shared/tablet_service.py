@@ -235,7 +235,8 @@ class TabletService(LogService):
     # -- transactions --------------------------------------------------------------------------------------------------
     def serve_begin(self, request: Request, handle: int, timeout: float | None) -> Aside:
         """The result is the schema's version."""
-        staged = request.held[handle] = StagedWrite(self.tablet._writer(), self.tablet._reader_of,
+        self.tablet._rows.require_usable()
+        staged = request.held[handle] = StagedWrite(self.tablet._leader, self.tablet._reader_of,
                                                     request.connection.peer_pid)
 
         def begin() -> int:
@@ -274,7 +275,7 @@ class TabletService(LogService):
     def serve_open_scan(self, request: Request, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""
         def open_scan() -> tuple[Schema, Schema, int, int]:
-            scan = request.held[handle] = self.tablet.scanner()._open_as(wanted)
+            scan = request.held[handle] = self.tablet._scan_opener().open_scan(wanted)
             return scan.columns, scan.schema, scan.moment, scan.op_index
 
         return Aside(open_scan)

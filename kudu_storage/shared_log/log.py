@@ -14,7 +14,7 @@ from kudu_storage.background.threads import refuse_eventlet
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import KuduStorageError, LogClosed, Unsupported, WrongType
-from kudu_storage.process.forks import notice_fork
+from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.shared_log.files import Opening
 from kudu_storage.shared_log.joined_log import JoinedLog
 from kudu_storage.wal.log import Log
@@ -46,7 +46,7 @@ class SharedLog(Log):
         self._waits_for_room = opening.options.waits_for_room
         self._closed = False
         self._unreported: KuduStorageError | None = None    # of a log whose directory was replaced
-        self._joining: dict[int, _thread.RLock] = {}        # by process, because a parent's may be held for ever
+        self._joining = PerProcess(_thread.RLock)
 
     @property
     def path(self) -> str:
@@ -67,7 +67,7 @@ class SharedLog(Log):
         if self._closed or (log._pid == os.getpid() and not log._writer.is_poisoned):
             return log
         notice_fork()
-        with self._joining.setdefault(os.getpid(), _thread.RLock()):
+        with self._joining.get():
             if self._joined is log and not self._closed:
                 if log._pid == os.getpid() and not log._closed:
                     self._unreported = log._writer.poisoned()
@@ -78,7 +78,7 @@ class SharedLog(Log):
 
     def close(self) -> None:
         """Wait for this process's appends, and leave the log to the other processes. Raises as `flush()`."""
-        with self._joining.setdefault(os.getpid(), _thread.RLock()):
+        with self._joining.get():
             try:
                 self._joined.close()
             finally:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from itertools import chain, repeat
 from typing import Any, Final, Literal
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -97,6 +98,11 @@ class ScanResult:
     def as_tuples(self) -> list[tuple[Any, ...]]:
         """Return the rows as a list of tuples."""
         return list(self.tuples())
+
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return the rows as dicts by column name."""
+        return list(map(dict, map(zip, repeat(self.schema.names), chain.from_iterable(
+            map(ColumnBlock.to_tuples, self.blocks)))))
 
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"

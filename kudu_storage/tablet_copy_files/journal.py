@@ -22,7 +22,7 @@ from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 
 _HEAD: Final = struct.Struct("<8sI32s")
 _RECORD: Final = struct.Struct("<QQQ")

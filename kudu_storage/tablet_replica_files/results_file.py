@@ -16,7 +16,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import LimitExceeded, NotFound
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
-from kudu_storage.fs.files.pb_container import container_bytes, read_single, replace_file
+from kudu_storage.fs.files.pb_container import container_bytes, read_single
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import pb
 
 FILE: Final = ".kudu-storage.write-results"

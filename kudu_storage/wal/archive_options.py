@@ -1,13 +1,12 @@
 """Validates the options `archive` and `archive_timeout`. Contacts no store."""
 from __future__ import annotations
 
-import datetime
 import os
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kudu_storage.common import arguments
-from kudu_storage.common.ages import AGE_MAX_S, parse_age
+from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.object_stores.paths import StoreAddress, address_of
 
@@ -64,13 +63,7 @@ class ArchiveOptions:
 def _timeout_seconds(timeout: object) -> float | None:
     if timeout is None:
         return None
-    seconds = None
-    if isinstance(timeout, datetime.timedelta):
-        seconds = timeout.total_seconds()
-    elif isinstance(timeout, str):
-        seconds = parse_age(timeout)
-    elif isinstance(timeout, int | float) and not isinstance(timeout, bool):
-        seconds = timeout
+    seconds = duration_seconds(timeout)
     if seconds is None or not 0 < seconds <= AGE_MAX_S:
         raise InvalidArgument(f"archive_timeout must be a positive time, not {timeout!r:.80}", advice=_TIMEOUT_ADVICE)
     return float(seconds)

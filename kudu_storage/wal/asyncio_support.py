@@ -4,23 +4,13 @@ from __future__ import annotations
 import _thread
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.writer import LogWriter
 
 if TYPE_CHECKING:
-    from concurrent.futures import Executor
 
     from kudu_storage.wal.log_waiters import LoopWaiters
-
-_T = TypeVar("_T")
-
-
-async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:
-    """Run a blocking function in an executor, by default the event loop's, and return its result."""
-    from kudu_storage.wal import log_waiters
-
-    return await log_waiters.aside(function, executor)
 
 
 async def sleep(seconds: float) -> None:

@@ -24,6 +24,7 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.opid import OpId
@@ -49,7 +50,7 @@ from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
-from kudu_storage.wal.asyncio_support import Awaiting, aside
+from kudu_storage.wal.asyncio_support import Awaiting
 from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
 from kudu_storage.wal.log_consumers import LogConsumers
@@ -162,7 +163,8 @@ class Log(LogConsumers, LogAppender):
                 is an entry. Defaults to 0.0.
             disk: The `kudu_storage.fs.Disk` that all writes go through. Defaults to a new one.
             read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
-                so another process may write the log meanwhile. Of the other options, only `tablet_id` is allowed.
+                so another process may write the log meanwhile. Of the other options, only `tablet_id` and `key`
+                apply.
             auto_gc: Run `gc()` once a second, in a thread, and when opening if brief openings have left many segments.
             when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
             shared: Let up to 4,096 processes of this machine open the log at once, also across a fork. All of them
@@ -194,12 +196,13 @@ class Log(LogConsumers, LogAppender):
             if auto_gc:
                 raise InvalidArgument("a log with read_only=True cannot run log GC", path=place)
             check_archive(archive, archive_timeout, read_only=True)
+        options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
+                                    queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
+                                    when_full=when_full, archive=archive, archive_timeout=archive_timeout)
+        if read_only:
             check_types(tablet_id=(tablet_id, str))
             unlock_log(place, provider)
             return ReadOnlyLog(place, None if tablet_id is None else tablet_id.encode())
-        options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
-                                  queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
-                                  when_full=when_full, archive=archive, archive_timeout=archive_timeout)
         check_types(tablet_id=(tablet_id, str), schema=(schema, Schema), disk=(disk, Disk))
         if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
                                           and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
@@ -240,7 +243,7 @@ class Log(LogConsumers, LogAppender):
     @classmethod
     async def aopen(cls, path: str | os.PathLike[str], **options: Any) -> Log:
         """Like `open()`, with the same options, but without blocking the event loop."""
-        return await aside(lambda: cls.open(path, **options))
+        return await in_thread(lambda: cls.open(path, **options))
 
     def close(self) -> None:
         """Write and sync the queued entries, write the segment's footer, and unlock the directory. Idempotent.

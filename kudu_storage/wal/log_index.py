@@ -32,7 +32,7 @@ from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.encryption import MAGIC
-from kudu_storage.fs.files.pb_container import sync_directory
+from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.wal.reader import Segment
 
 SLOTS_PER_CHUNK: Final = 1_000_000
@@ -360,7 +360,7 @@ class _NewChunks(_Chunks):
             del self._paths[chunk]
         for chunk in unneeded:
             os.unlink(os.path.join(self._directory, chunk_name(chunk)))
-        sync_directory(self._directory)
+        sync_path(self._directory)
 
     def discard(self) -> None:
         """Remove what was not put in place."""

@@ -14,15 +14,10 @@ import asyncio
 import contextlib
 import os
 import threading
-from collections.abc import Callable
-from concurrent.futures import Executor
-from typing import TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve, wake
 from kudu_storage._native.wal.writer import LogWriter
-
-_T = TypeVar("_T")
 
 
 class _Binding(FutureQueue):
@@ -192,11 +187,6 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
 def _notify(signalled: asyncio.Future[None]) -> None:
     if not signalled.done():
         signalled.set_result(None)
-
-
-async def aside(function: Callable[[], _T], executor: Executor | None = None) -> _T:
-    """Run a blocking function in an executor, by default the event loop's, and return its result."""
-    return await asyncio.get_running_loop().run_in_executor(executor, function)
 
 
 async def sleep(seconds: float) -> None:

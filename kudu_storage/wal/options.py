@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
 
@@ -120,10 +121,6 @@ def _durability(text: str) -> tuple[int, float]:
     if text in _DURABILITIES:
         return _DURABILITIES[text], 0.0
     name, _, interval = text.partition(":")
-    if name == "interval" and interval.isascii():
-        for suffix, factor in (("ms", 1e-3), ("s", 1.0)):
-            number = interval.removesuffix(suffix)
-            if number != interval and number.replace(".", "", 1).isdecimal() \
-                    and 0 < float(number) * factor <= _INTERVAL_MAX_S:
-                return INTERVAL, float(number) * factor
+    if name == "interval" and 0 < (interval_s := duration_seconds(interval) or 0) <= _INTERVAL_MAX_S:
+        return INTERVAL, interval_s
     raise InvalidArgument(f"unknown durability {text!r}", advice='"fsync", "os" or "interval:50ms"')

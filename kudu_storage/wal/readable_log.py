@@ -8,10 +8,10 @@ from types import TracebackType
 from typing import Any, Self
 
 from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten
-from kudu_storage.wal.asyncio_support import aside
 from kudu_storage.wal.log_reader import Source
 from kudu_storage.wal.retention import SegmentFacts
 
@@ -105,7 +105,7 @@ class ReadableLog:
 
     async def abackup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
         """Like `backup()`, but without blocking the event loop. `progress` is called in another thread."""
-        return await aside(lambda: self.backup(path, progress=progress))
+        return await in_thread(lambda: self.backup(path, progress=progress))
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
@@ -159,7 +159,7 @@ class ReadableLog:
                         trace: TracebackType | None) -> None:
         if kind is not None:
             self._note_exception()
-        await aside(self.close)
+        await in_thread(self.close)
 
     def _note_exception(self) -> None:
         """Handle an exception in the `with` block.

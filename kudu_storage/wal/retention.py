@@ -19,9 +19,9 @@ import itertools
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
+from kudu_storage.common.times import duration_seconds, utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
 
@@ -37,7 +37,7 @@ class RetentionPolicy:
         segments_min: The number of newest segments to retain, including the active one (Kudu's
             log_min_segments_to_retain).
         segments_max: The most segments to retain for lagging readers (Kudu's log_max_segments_to_retain).
-        seconds_min: The minimum time to retain a segment after it was closed.
+        seconds_min: The minimum time to retain a segment after it was closed, in seconds or as text such as "12h".
     """
 
     segments_min: int = 1
@@ -50,6 +50,8 @@ class RetentionPolicy:
                                   f"{self.segments_min}")
         if self.segments_max < self.segments_min:
             raise InvalidArgument(f"segments_max {self.segments_max} is below segments_min {self.segments_min}")
+        if (seconds := duration_seconds(self.seconds_min)) is not None:
+            object.__setattr__(self, "seconds_min", seconds)
         if not self.seconds_min >= 0:
             raise InvalidArgument(f"seconds_min must be a non-negative number of seconds, got {self.seconds_min}")
 
@@ -103,7 +105,7 @@ class Reason:
         if self.index is not None:
             parts.append(f"needs operations from {self.index} on")
         if self.since is not None:
-            parts.append(f"since {time_text(self.since)}")
+            parts.append(f"since {utc_text(self.since, 'milliseconds')}")
         if self.detail:
             parts.append(self.detail)
         return ", ".join(parts)
@@ -287,7 +289,7 @@ class _Rules:
         if self.now_micros - closed_at >= seconds * 1e6:
             return []
         return [Reason("age", "the policy",
-                       detail=f"closed at {time_text(closed_at / 1e6)}, less than {seconds:g} s ago")]
+                       detail=f"closed at {utc_text(closed_at / 1e6, 'milliseconds')}, less than {seconds:g} s ago")]
 
 
 def _check_segments(segments: Sequence[SegmentFacts]) -> None:
@@ -314,11 +316,3 @@ def _closed_at_the_latest(segments: Sequence[SegmentFacts]) -> list[int | None]:
             known = segment.closed_at_micros
         times.append(known)
     return times[::-1]
-
-
-def time_text(seconds: float) -> str:
-    """Format seconds since 1970 as 2025-01-31T12:00:00.000Z, or as a number if out of the calendar's range."""
-    try:
-        return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    except (OverflowError, ValueError, OSError):
-        return f"{seconds:.3f} s"

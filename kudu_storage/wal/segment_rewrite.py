@@ -1,7 +1,6 @@
 """Replaces a segment by a copy with another end. Does blocking I/O."""
 from __future__ import annotations
 
-import contextlib
 import itertools
 import os
 from collections.abc import Iterable
@@ -9,8 +8,8 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import MIB
-from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_file
+from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.reader import Segment
 
@@ -30,20 +29,10 @@ def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], di
     kept = (segment.read(at, min(MIB, end_offset - at))
             for at in range(content_offset(segment.cipher), end_offset, MIB))
     temporary = os.path.join(directory, f"{TEMPORARY_PREFIX}cut{segment.sequence:06d}")
-    fd = disk.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)
-    try:
-        try:
-            disk.pwrite(fd, header, 0)
-            offset = len(header)
-            for piece in itertools.chain(kept, tail):
-                disk.pwrite(fd, apply_cipher(cipher, piece, offset), offset)
-                offset += len(piece)
-            disk.sync(fd)
-        finally:
-            disk.close(fd)
-        disk.rename(temporary, target)
-    except DiskError:
-        with contextlib.suppress(DiskError):
-            disk.unlink(temporary)
-        raise
+    with replacing(target, disk, temporary=temporary) as fd:
+        disk.pwrite(fd, header, 0)
+        offset = len(header)
+        for piece in itertools.chain(kept, tail):
+            disk.pwrite(fd, apply_cipher(cipher, piece, offset), offset)
+            offset += len(piece)
     disk.sync_dir(directory)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
 from kudu_storage.process.event_waiter import EventWaiter
@@ -185,20 +186,18 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             self._busy = False
 
     async def _read_part(self, log: Log) -> None:
-        from kudu_storage.wal.log_waiters import aside
-
         entries, self._source = self._entries(log, _PART_BYTES), None
         try:
             if log._writer.cached(self._index) is not None:
                 self._part.extend(list(entries))        # all or none: what fails halfway may have been replaced
             else:
-                self._part.extend(await aside(lambda: list(entries)))
+                self._part.extend(await in_thread(lambda: list(entries)))
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
 
     async def _await_next(self, log: Log) -> bool:
         """Await the next entry. Returns False after the timeout, or if the log is closed."""
-        from kudu_storage.wal.log_waiters import aside, written
+        from kudu_storage.wal.log_waiters import written
 
         writer = log._writer
         try:
@@ -207,7 +206,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             return True                 # it was written, and replaced before this task had its turn: look again
         except LogClosed:
             # A truncation may take a while: not in the loop's thread.
-            return await aside(lambda: self._is_replaced(log, writer))
+            return await in_thread(lambda: self._is_replaced(log, writer))
 
 
 def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:

@@ -22,6 +22,7 @@ from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.retention_clocks import STORE_INTERVAL_S, RetentionClock
 from kudu_servers.master.state.sys_catalog import Entry
 from kudu_storage.admin.ranges.planner import Bounds, Planner
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.former_names import logger_name
 
 _INTERVAL_S: Final = 10.0
@@ -71,15 +72,15 @@ async def _apply(leader: Leader, table: Table, clocks_s: tuple[float, float]) ->
         return planner, planner.missing(ranges, clocks_s), planner.expired(ranges, clocks_s)
 
     async def change(added: list[Bounds], dropped: list[Bounds]) -> None:
-        plan = await asyncio.to_thread(tables.change_ranges, table.entry, ranges, added, dropped,
-                                       limits_of(leader.flags), int(time.time()), table.newest_label)
+        plan = await in_thread(tables.change_ranges, table.entry, ranges, added, dropped,
+                               limits_of(leader.flags), int(time.time()), table.newest_label)
         await commit_alteration(leader, table, plan)
         ranges.symmetric_difference_update(added + dropped)
         for bounds in added + dropped:
             _log.info("the range policy of %s %s range %s", table, "added" if bounds in ranges else "dropped",
                       planner.rules.describe_range(*bounds))
 
-    planner, missing, expired = await asyncio.to_thread(decide)
+    planner, missing, expired = await in_thread(decide)
     if planner.policy.is_paused:
         return
     if expired:     # separately, because disk space must be freed also while no range can be added

@@ -25,6 +25,7 @@ from kudu_storage.admin.rebalancing.leaders import plan_transfers
 from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
 from kudu_storage.admin.rebalancing.schedule import Schedule
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
 
@@ -119,7 +120,7 @@ class AutoRebalancer:
     # -- replicas ------------------------------------------------------------------------------------------------------
     async def _move_replicas(self) -> None:
         flags, locations, machines = self._flags, self._locations(), self._machines()
-        moves = await asyncio.to_thread(plan_moves, await self._layouts(locations), locations, Goals(
+        moves = await in_thread(plan_moves, await self._layouts(locations), locations, Goals(
             load_imbalance_threshold=flags["auto_rebalancing_load_imbalance_threshold"]), machines)
         if not moves:
             return
@@ -165,8 +166,8 @@ class AutoRebalancer:
     async def _move_leaders(self) -> None:
         layouts = await self._layouts(
             self._locations(), with_soft_deleted=not self._flags["leader_rebalancing_ignore_soft_deleted_tables"])
-        for transfer in await asyncio.to_thread(plan_transfers, layouts,
-                                                self._flags["leader_rebalancing_max_moves_per_round"]):
+        for transfer in await in_thread(plan_transfers, layouts,
+                                        self._flags["leader_rebalancing_max_moves_per_round"]):
             locations, tablet = self._locations(), self._tablet(transfer.tablet_id)
             if tablet.known.leader == _bytes(transfer.leader) and self._is_healthy(tablet, locations):
                 await self._tasks.call(tablet.known.leader, CONSENSUS, "LeaderStepDown", tablet_id=tablet.id,

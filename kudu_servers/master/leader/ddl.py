@@ -4,7 +4,6 @@ All functions raise MasterRefusal. May not touch: files, sockets.
 """
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 from collections.abc import Iterable
@@ -29,6 +28,7 @@ from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.placement import Candidate, machine_count
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
@@ -41,8 +41,8 @@ _log = logging.getLogger(logger_name(__name__))
 async def create_table(leader: Leader, message: pb.CreateTableRequestPB, response: pb.CreateTableResponsePB,
                        user: str) -> None:
     servers = leader.tasks.candidates()
-    plan = await asyncio.to_thread(tables.create, message, user, limits_of(leader.flags), len(servers), _now(),
-                                   leader.cache_s)
+    plan = await in_thread(tables.create, message, user, limits_of(leader.flags), len(servers), _now(),
+                           leader.cache_s)
     _check_machines(leader, plan.table.num_replicas, servers, "create")
     if message.extra_configs.get(VERSION_COLUMN):
         _check_versions_enforced(leader, ())
@@ -61,8 +61,8 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
     before = table.entry
     ranges = {tablet.partition.range_bounds for tablet in table.tablets}
     servers = leader.tasks.candidates()
-    plan = await asyncio.to_thread(tables.alter, before, ranges, message, limits_of(leader.flags), len(servers), _now(),
-                                   leader.cache_s, table.newest_label)
+    plan = await in_thread(tables.alter, before, ranges, message, limits_of(leader.flags), len(servers), _now(),
+                           leader.cache_s, table.newest_label)
     if plan.tablets or message.HasField("num_replicas"):
         _check_machines(leader, plan.table.num_replicas, servers, "alter")
     if message.new_extra_configs.get(VERSION_COLUMN):

@@ -29,6 +29,7 @@ from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.retention_clocks import RetentionClocks
 from kudu_servers.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
 from kudu_servers.master.state.tservers import TServers
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import Partition
@@ -75,7 +76,7 @@ class Leader:
         await self.rows.tablet.until_writable()
         for kind in (Entry.CLUSTER_ID, Entry.TSERVER_STATE, Entry.TABLE, Entry.TABLET):
             if entries := await self.rows.read(kind):
-                await asyncio.to_thread(self.catalog.apply, [(kind, *item) for item in entries.items()])
+                await in_thread(self.catalog.apply, [(kind, *item) for item in entries.items()])
         if not self.catalog.cluster_id:
             await self.commit([(Entry.CLUSTER_ID, CLUSTER_ID, entry_class(Entry.CLUSTER_ID)(cluster_id=new_id()))])
         for table in self.catalog.unsettled:
@@ -149,4 +150,4 @@ class Leader:
                                                      last_known_addr=servers[server].registration.rpc_addresses[0])
             return entry
 
-        return await asyncio.to_thread(lambda: [(Entry.TABLET, key, with_servers(entry)) for key, entry in tablets])
+        return await in_thread(lambda: [(Entry.TABLET, key, with_servers(entry)) for key, entry in tablets])

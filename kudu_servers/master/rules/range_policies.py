@@ -9,9 +9,9 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_storage.admin.ranges.periods import time_text
 from kudu_storage.admin.ranges.planner import SKEW_S, Bounds, Planner
 from kudu_storage.admin.ranges.policy import CONFIRMED_TIME, KEEP, PAUSED, STORED, UNIT, parse_policy, policy_configs
+from kudu_storage.common.times import utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import PartitionSchema
@@ -79,7 +79,7 @@ def _check_start(planner: Planner, ranges: Collection[Bounds], start_s: float, *
     if planner.expired(ranges, [start_s]) and planner.gaps_before(ranges, start_s, 1):
         when, request = (" when the policy was set", "the same") if is_resumed else ("", "a second")
         raise MasterRefusal(f"the range policy would drop ranges at once, and the table's ranges do not lead up to "
-                            f"the master's time{when}, {time_text(start_s)}; if that time is right, set {KEEP} in "
+                            f"the master's time{when}, {utc_text(start_s)}; if that time is right, set {KEEP} in "
                             f"{request} request")
 
 
@@ -98,7 +98,7 @@ def _confirmed_s(text: str, now: int) -> float:
         if moment.tzinfo is not None and abs(moment.timestamp() - now) <= SKEW_S:
             return min(moment.timestamp(), now)
     raise MasterRefusal(f"{CONFIRMED_TIME} must be a time with a time zone, within {SKEW_S} s of the master's time, "
-                        f"{time_text(now)}, not {text!r:.80}")
+                        f"{utc_text(now)}, not {text!r:.80}")
 
 
 @contextmanager

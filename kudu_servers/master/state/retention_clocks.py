@@ -13,8 +13,8 @@ from typing import Final
 from kudu_servers.master.rules.entries import TableState
 from kudu_servers.master.rules.range_policies import stored_policy
 from kudu_servers.master.state.sys_catalog import Entry, SysCatalog
-from kudu_storage.admin.ranges.periods import time_text
 from kudu_storage.admin.ranges.policy import CONFIRMED_TIME
+from kudu_storage.common.times import utc_text
 from kudu_storage.protos import pb
 
 STORE_INTERVAL_S: Final = 300.0     # a restart of all masters sets a clock back by up to this much
@@ -36,7 +36,7 @@ class RetentionClock:
         """Return advice for the operator if the wall clock shows a much different time."""
         if abs(time.time() - self.now_s()) <= _DIFFERENCE_S_MAX:
             return None
-        return (f"the retention clock shows {time_text(self.now_s())} and the master's clock {time_text(time.time())}, "
+        return (f"the retention clock shows {utc_text(self.now_s())} and the master's clock {utc_text(time.time())}, "
                 f"and ranges expire by the earlier one; if the master's is right, set {CONFIRMED_TIME} to the current "
                 "time")
 

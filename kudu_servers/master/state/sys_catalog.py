@@ -19,6 +19,7 @@ from kudu_servers.master.rules.refusals import MasterRefusal, not_leading
 from kudu_servers.master.rules.schemas import schema_message
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY
 from kudu_storage.protos import message_class, pb
@@ -72,7 +73,7 @@ class SysCatalog:
 
     async def read(self, kind: Entry) -> dict[bytes, Any]:
         """Return the entries of one type by id, as far as this replica has applied its log. Raises KuduStorageError."""
-        reading = asyncio.ensure_future(asyncio.to_thread(self._read, kind))
+        reading = in_thread(self._read, kind)
         try:
             return await asyncio.shield(reading)
         finally:
@@ -90,7 +91,7 @@ class SysCatalog:
         """Replicate and apply changes. After MasterRefusal they are not applied, unless this replica has stopped."""
         term = self.tablet.member.raft.state.term
         request = self._encode(changes) if len(changes) <= _ROWS_IN_LOOP_MAX else \
-            await asyncio.to_thread(self._encode, changes)
+            await in_thread(self._encode, changes)
         try:
             await self.tablet.write_own(Proposal.write(request), term)
         except TabletRefusal as refusal:

@@ -27,6 +27,7 @@ from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.placement import Candidate
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted
 from kudu_storage.admin.rebalancing.machines import Machines, machine_of
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.former_names import logger_name
 from kudu_storage.process.child_output import CommandFailed, output_of
@@ -222,7 +223,7 @@ class TServers:
         """Return the location from --location_mapping_cmd, or "" without that flag. Raises CallRefused."""
         command = self._flags["location_mapping_cmd"].split()
         if command and host not in self._locations:
-            self._locations[host] = await asyncio.to_thread(_mapped, command, host)
+            self._locations[host] = await in_thread(_mapped, command, host)
         return self._locations.get(host, "")
 
 

@@ -15,6 +15,7 @@ from kudu_servers.master.views.tables import SeenTablet
 from kudu_servers.pages.site import Row
 from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.common.majority import majority_size
+from kudu_storage.common.report_text import counted
 from kudu_storage.protos import pb
 
 WARNING: Final = "WARNING"
@@ -127,10 +128,6 @@ def verdict(findings: Sequence[Row], *, leads: bool, has_leader: bool, unavailab
         sentences.append(f"There {_is(warning_count)} {counted(warning_count, 'warning')}.")
     return {"state": state, "summary": " ".join(sentences),
             "since_at": min(filter(None, (row["since_at"] for row in lost_tables or errors)), default=None)}
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def _is(count: int) -> str:

@@ -1,18 +1,16 @@
 """The threads that read rows for scans. They start on demand. All methods must be called on the event loop.
 
-The standard library's executor costs twice as much for each job, and cannot tell when its threads are done with one
-tablet: a cancelled future says nothing about its thread.
+A cancelled future says nothing about its thread, so the jobs of each tablet are tracked until they have ended.
 """
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import threading
+import functools
 from collections.abc import Callable
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from kudu_servers.tserver.scans.refusals import READ_ERRORS
+from kudu_storage.background.loop_pool import LoopPool
 from kudu_storage.process.tracebacks import drop_tracebacks
 
 _Result = TypeVar("_Result")
@@ -23,26 +21,15 @@ class Workers:
 
     def __init__(self, thread_count_max: int) -> None:
         self._loop = asyncio.get_running_loop()
-        self._thread_count_max = thread_count_max
-        self._threads: list[threading.Thread] = []
-        self._jobs: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None] = SimpleQueue()
+        self._pool = LoopPool(self._loop, "scan", thread_count_max)
         self._unfinished: dict[asyncio.Future[Any], str] = {}       # the tablet of each job
         self._one_finished = asyncio.Event()
 
     def run(self, tablet_id: str, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
         """Queue work for a tablet. It is skipped if its future is cancelled before it starts."""
-        if len(self._threads) < min(len(self._unfinished) + 1, self._thread_count_max):
-            thread = threading.Thread(target=self._serve, name="kudu-storage scan", daemon=True)
-            try:
-                thread.start()
-            except RuntimeError:    # The process is at its limit on threads, so the pool makes do with those it has.
-                if not self._threads:
-                    raise
-            else:
-                self._threads.append(thread)
         future: asyncio.Future[_Result] = self._loop.create_future()
         self._unfinished[future] = tablet_id
-        self._jobs.put((work, future))
+        self._pool.submit(functools.partial(_unless_cancelled, work, future), functools.partial(self._finish, future))
         return future
 
     async def until_done_with(self, tablet_id: str) -> None:
@@ -56,38 +43,22 @@ class Workers:
         """Wait for the queued work, and stop the threads."""
         while self._unfinished:
             await self.until_done_with(next(iter(self._unfinished.values())))
-        for _ in self._threads:
-            self._jobs.put(None)
-        while self._threads:
-            self._threads.pop().join()
+        self._pool.close()
 
-    def _serve(self) -> None:
-        while self._serve_one():
-            pass
-
-    def _serve_one(self) -> bool:
-        job = self._jobs.get()
-        if job is None:
-            return False
-        work, future = job
-        result, error = None, None
-        try:
-            result = None if future.cancelled() else work()
-        except Exception as raised:
-            error = raised
-            if isinstance(error, READ_ERRORS):
-                drop_tracebacks(error)
-        del job, work       # release their references to a tablet before the loop learns that the work is done
-        with contextlib.suppress(RuntimeError):     # the loop was closed meanwhile
-            self._loop.call_soon_threadsafe(self._finish, future, result, error)
-        return True
-
-    def _finish(self, future: asyncio.Future[Any], result: object, error: Exception | None) -> None:
+    def _finish(self, future: asyncio.Future[Any], result: object) -> None:
         del self._unfinished[future]
         self._one_finished.set()
         if future.cancelled():
             return
-        if error is None:
-            future.set_result(result)
+        if isinstance(result, BaseException):
+            future.set_exception(result)
         else:
-            future.set_exception(error)
+            future.set_result(result)
+
+
+def _unless_cancelled(work: Callable[[], object], future: asyncio.Future[Any]) -> object:
+    try:
+        return None if future.cancelled() else work()
+    except READ_ERRORS as error:
+        drop_tracebacks(error)
+        return error

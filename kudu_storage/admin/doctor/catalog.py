@@ -8,10 +8,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from kudu_storage.admin.advice import Step, counted, listed
+from kudu_storage.admin.advice import Step, listed
 from kudu_storage.admin.doctor.findings import Evidence, Finding, tables_named
 from kudu_storage.admin.health import SurveyedServer, SurveyedTable, members_of
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.schema.coverage import missing_partitions

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from kudu_storage.admin.advice import Step, counted, listed
+from kudu_storage.admin.advice import Step, listed
 from kudu_storage.admin.doctor.catalog import catalog_findings
 from kudu_storage.admin.doctor.encryption import encryption_findings
 from kudu_storage.admin.doctor.findings import Evidence, Finding
@@ -23,6 +23,7 @@ from kudu_storage.admin.doctor.servers import server_findings, unchecked_finding
 from kudu_storage.admin.doctor.tablets import tablet_findings
 from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL, Report, ServerHealth, compare_clocks
 from kudu_storage.client.cluster import statuses
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ServerNotTrusted, TlsRequired, TokenRefused
 
 _AS_SUPERUSER = Step("Run this command as a user in the servers' --superuser_acl, for example after kinit.")

@@ -4,8 +4,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from kudu_storage.admin.advice import Step, counted, listed
+from kudu_storage.admin.advice import Step, listed
 from kudu_storage.admin.doctor.findings import Evidence, Finding
+from kudu_storage.common.report_text import counted
 
 _ENCRYPTS: Final = "encrypt_data_at_rest"
 _KEY_SOURCES: Final = ("encryption_key_file", "encryption_key_cmd", "encryption_key_provider")

@@ -9,10 +9,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 
-from kudu_storage.admin.advice import Command, Step, counted, listed
+from kudu_storage.admin.advice import Command, Step, listed
 from kudu_storage.admin.doctor.findings import Evidence, Finding, tables_named
 from kudu_storage.admin.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.report_text import counted
 from kudu_storage.protos import enum_name
 
 _Tablets = Sequence[TabletReport]

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta, tzinfo
+from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Final
 
 UNITS: Final = ("hour", "day", "week", "month", "year")
@@ -39,7 +39,3 @@ class Periods:
         if self.unit in ("day", "week"):
             return date.fromordinal(number if self.unit == "day" else number * 7 + 1)
         return date(number // 12, number % 12 + 1, 1) if self.unit == "month" else date(number, 1, 1)
-
-
-def time_text(time_s: float) -> str:
-    return f"{datetime.fromtimestamp(time_s, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterator, Set
 from functools import partial
 from typing import Final, NamedTuple
 
-from kudu_storage.admin.advice import counted, listed
+from kudu_storage.admin.advice import listed
 from kudu_storage.admin.doctor.findings import FAILED_PROBES_MAX, Evidence, tables_named
 from kudu_storage.admin.health import TabletReport
 from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.report_text import counted
 
 _REDUNDANT_VOTERS_MIN: Final = 3
 

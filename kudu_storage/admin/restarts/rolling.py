@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kudu_storage.admin.advice import counted, listed
+from kudu_storage.admin.advice import listed
 from kudu_storage.admin.doctor.examination import examine
 from kudu_storage.admin.doctor.findings import Evidence
 from kudu_storage.admin.health import TabletHealth, require_complete
@@ -26,6 +26,7 @@ from kudu_storage.admin.withdrawal import QUIESCING, Withdrawal
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address, parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kudu_storage.cli.units import Seconds
 from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.doctor import doctor
@@ -42,9 +43,9 @@ cluster.add_command(rotate_ca)
 def _with_checksum_options(command: Callable[..., Any]) -> Callable[..., Any]:
     positive = click.IntRange(1)
     for decorate in (
-        click.option("--checksum_idle_timeout_sec", type=positive, default=600, show_default=True, metavar="SECONDS",
+        click.option("--checksum_idle_timeout_sec", type=Seconds(1), default=600, show_default=True, metavar="SECONDS",
                      help="Fail the checksum scan if it makes no progress for this many seconds."),
-        click.option("--checksum_timeout_sec", type=positive, default=86_400, show_default=True, metavar="SECONDS",
+        click.option("--checksum_timeout_sec", type=Seconds(1), default=86_400, show_default=True, metavar="SECONDS",
                      help="Fail the checksum scan if it takes longer than this many seconds."),
         click.option("--checksum_scan_concurrency", type=positive, default=4, show_default=True, metavar="NUMBER",
                      help="Number of concurrent checksum scans per tablet server."),

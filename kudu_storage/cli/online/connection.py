@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
+from kudu_storage.cli.units import Milliseconds
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -131,9 +132,9 @@ def with_connection(command: _Command) -> Callable[..., Any]:
                      help="Connect only to servers that support strong authentication."),
         click.option("--sasl_protocol_name", default="kudu", show_default=True, metavar="NAME",
                      help="Service name in the servers' Kerberos principal."),
-        click.option("--negotiation_timeout_ms", type=click.IntRange(1), default=3000, show_default=True, metavar="MS",
+        click.option("--negotiation_timeout_ms", type=Milliseconds(1), default=3000, show_default=True, metavar="MS",
                      help="Timeout in milliseconds for negotiating a connection with a server."),
-        click.option("--timeout_ms", type=click.IntRange(1), default=60_000, show_default=True, metavar="MS",
+        click.option("--timeout_ms", type=Milliseconds(1), default=60_000, show_default=True, metavar="MS",
                      help="Timeout in milliseconds for each operation, including its retries."),
     ):
         run = decorate(run)

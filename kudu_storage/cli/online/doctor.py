@@ -54,8 +54,9 @@ def security_flags(context: click.Context) -> Iterator[str]:
 
 def findings_text(findings: Sequence[Finding], connection_flags: Sequence[str] = ()) -> str:
     """Format the findings. Each command is one line, and no other line is indented as far."""
-    from kudu_storage.admin.advice import counted, listed
+    from kudu_storage.admin.advice import listed
     from kudu_storage.admin.doctor.findings import tables_named
+    from kudu_storage.common.report_text import counted
 
     lines = []
     for finding in findings:

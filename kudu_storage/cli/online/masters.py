@@ -16,6 +16,7 @@ from kudu_storage.cli.online.connection import (
     with_masters,
 )
 from kudu_storage.cli.online.failure_report import reporting_changes
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 @click.command("add", cls=OnlineCommand, context_settings={"ignore_unknown_options": True})
 @click.argument("arguments", nargs=-1, metavar="MASTERS NEW --fs_wal_dir=DIR [FLAG...]")
-@click.option("--wait_secs", type=click.IntRange(1), default=64, show_default=True, metavar="SECONDS",
+@click.option("--wait_secs", type=Seconds(1), default=64, show_default=True, metavar="SECONDS",
               help="How long to wait for the new master to start and catch up.")
 @click.option("--kudu_abs_path", type=click.Path(exists=True, dir_okay=False, executable=True, path_type=Path),
               metavar="FILE", help="Run the new master with this `kudu` program of Apache Kudu, not with this package.")

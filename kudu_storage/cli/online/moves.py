@@ -63,10 +63,10 @@ def cancel(masters: tuple[Address, ...], tablets: tuple[str, ...], connection: C
     The command that began a move stops when it is cancelled. Re-replication is never cancelled. The exit code is 1 if a
     move could not be cancelled.
     """
-    from kudu_storage.admin.advice import counted
     from kudu_storage.admin.moves import cancel_moves, moves_in_flight
     from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically
     from kudu_storage.client.cluster import statuses
+    from kudu_storage.common.report_text import counted
 
     if cancels_all == bool(tablets):
         raise click.UsageError("give either the IDs of tablets or --all")

@@ -9,6 +9,7 @@ from kudu_storage.cli.online.command import OnlineGroup, status_text
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
+from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:
     from kudu_storage.admin.load import Load, Loaded
@@ -59,7 +60,7 @@ def table_scan(masters: tuple[Address, ...], table_name: str, connection: Connec
 @click.option("--use_random", is_flag=True, help="Generate random instead of sequential values for all columns.")
 @click.option("--use_random_pk", is_flag=True, help="Generate random values for the primary key columns.")
 @click.option("--use_random_non_pk", is_flag=True, help="Generate random values for the non-key columns.")
-@click.option("--string_len", type=click.IntRange(0), default=32, show_default=True, metavar="BYTES",
+@click.option("--string_len", type=Bytes(0), default=32, show_default=True, metavar="BYTES",
               help="Length of the generated strings, in bytes.")
 @click.option("--string_fixed", default="", metavar="TEXT",
               help="Write this fixed string instead of generated strings.")

@@ -13,6 +13,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.table import FORMATS
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.admin.health import Report
@@ -27,7 +28,7 @@ _with_moves_per_server = click.option(
     "--max_moves_per_server", type=click.IntRange(1), default=5, show_default=True, metavar="NUMBER",
     help="Maximum number of concurrent replica moves to or from one tablet server.")
 _with_staleness = click.option(
-    "--max_staleness_interval_sec", type=click.IntRange(0), default=300, show_default=True, metavar="SECONDS",
+    "--max_staleness_interval_sec", type=Seconds(0), default=300, show_default=True, metavar="SECONDS",
     help="Fail if no replica can be moved for this many seconds, for example because its tablet is unhealthy.")
 _with_fetch_concurrency = click.option(
     "--fetch_info_concurrency", type=click.IntRange(1), default=20, show_default=True, metavar="NUMBER",
@@ -76,7 +77,7 @@ class _MoveProgress(StatusLine):
               help="By how many replicas of a table per server two locations may differ.")
 @click.option("--intra_location_rebalancing_concurrency", type=click.IntRange(0), expose_value=False, metavar="NUMBER",
               help="Accepted for Kudu's scripts. Only --max_moves_per_server limits the concurrency.")
-@click.option("--max_run_time_sec", type=click.IntRange(0), default=0, metavar="SECONDS",
+@click.option("--max_run_time_sec", type=Seconds(0), default=0, metavar="SECONDS",
               help="Stop after this many seconds, and exit with 0. Default: no limit.")
 @_with_moves_per_server
 @_with_staleness

@@ -26,7 +26,7 @@ def rebalance_leaders_command(masters: tuple[Address, ...], connection: Connecti
 
 
 def print_balance(balance: LeaderBalance, *, dry_run: bool = False) -> None:
-    from kudu_storage.admin.advice import counted
+    from kudu_storage.common.report_text import counted
 
     click.echo(f"{'Would transfer' if dry_run else 'Transferred'} {counted(balance.transfer_count, 'leadership')}.")
     for address, count in sorted(balance.leader_counts.items()):

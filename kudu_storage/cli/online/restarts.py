@@ -13,6 +13,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.rebalance_leaders import print_balance
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
@@ -57,9 +58,9 @@ def ok_to_stop(masters: tuple[Address, ...], names: tuple[str, ...], connection:
 @click.option("--servers", metavar="SERVER,...", multiple=True,
               help="Restart only the servers with these UUIDs, addresses, hosts or machine names. Default: all.")
 @_with_allow_unreplicated
-@click.option("--wait_secs", type=click.IntRange(1), default=1800, show_default=True, metavar="SECONDS",
+@click.option("--wait_secs", type=Seconds(1), default=1800, show_default=True, metavar="SECONDS",
               help="Fail if a step takes longer: becoming safe to stop, the command, coming back, or catching up.")
-@click.option("--quiesce_secs", type=click.IntRange(0), default=120, show_default=True, metavar="SECONDS",
+@click.option("--quiesce_secs", type=Seconds(0), default=120, show_default=True, metavar="SECONDS",
               help="Restart a tablet server after this time even if it still has leaders or open scanners.")
 @click.option("--rebalance_leaders/--norebalance_leaders", default=True, help="Spread the leaders evenly at the end.")
 @click.option("--dry_run", is_flag=True, help="Print the commands in their order, and change nothing.")
@@ -76,9 +77,9 @@ def rolling_restart(masters: tuple[Address, ...], template: tuple[str, ...], con
     kudu-storage cluster rolling_restart m1,m2,m3 -- ssh {host} systemctl restart kudu-storage@{kind}
     """
     from kudu_storage.admin import leader_rebalancer
-    from kudu_storage.admin.advice import counted
     from kudu_storage.admin.restarts.rolling import RestartSettings, RollingRestart
     from kudu_storage.cli.online.restart_command import commands_for, run_command
+    from kudu_storage.common.report_text import counted
 
     settings = RestartSettings(connection.timeout_s, wait_secs, quiesce_secs, allow_unreplicated)
     with reporting_changes(masters, dies_of_signal=False) as undo_log, connection.open(masters) as connected:

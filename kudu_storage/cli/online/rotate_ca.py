@@ -9,6 +9,7 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 @with_masters
 @click.option("--finish", is_flag=True,
               help="Stop trusting the previous CA, once all servers have certificates of the new one.")
-@click.option("--wait_secs", type=click.IntRange(1, 86_400), default=60, show_default=True, metavar="SECONDS",
+@click.option("--wait_secs", type=Seconds(1, 86_400), default=60, show_default=True, metavar="SECONDS",
               help="How long to wait for the servers at each step.")
 @with_connection
 def rotate_ca(masters: tuple[Address, ...], connection: Connection, finish: bool, wait_secs: int) -> None:

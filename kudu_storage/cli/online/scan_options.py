@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
+from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:
     from kudu_storage.admin.table_reader import TableReading
@@ -76,7 +77,7 @@ def with_scan_options(command: Callable[..., Any]) -> Callable[..., Any]:
                      help="Resume at another replica if a server fails. Each tablet's rows come in primary key order."),
         click.option("--num_threads", type=click.IntRange(1), default=2, show_default=True, metavar="NUMBER",
                      help="Number of tablets to scan concurrently. With 1, tablets are scanned in partition order."),
-        click.option("--scan_batch_size", type=int, default=-1, metavar="BYTES",
+        click.option("--scan_batch_size", type=Bytes(), default=-1, metavar="BYTES",
                      help="Maximum size of a scan batch, in bytes. Default: the tablet servers' setting."),
         click.option("--tablets", default="", metavar="IDS",
                      help="Comma-separated IDs of the tablets to scan. Default: all tablets."),

@@ -26,6 +26,7 @@ from kudu_storage.cli.online.table_ranges import apply_range_policy
 from kudu_storage.cli.online.table_rows import export, scan
 from kudu_storage.cli.online.table_stream import changes
 from kudu_storage.cli.table import FORMATS
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
@@ -185,7 +186,7 @@ def create(masters: tuple[Address, ...], description: str, connection: Connectio
 @table.command()
 @with_masters
 @with_table_name
-@click.option("--reserve_seconds", type=click.IntRange(-1, (1 << 32) - 1), default=-1, metavar="SECONDS",
+@click.option("--reserve_seconds", type=Seconds(-1, (1 << 32) - 1), default=-1, metavar="SECONDS",
               help="Seconds for which the soft-deleted table can be recalled. Default: the masters' setting.")
 @click.option("--modify_external_catalogs/--nomodify_external_catalogs", default=True,
               help="Also drop the table from external catalogs such as the Hive Metastore.")

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kudu_storage.cli.hybrid_time import Age
 from kudu_storage.cli.online.command import OnlineGroup, print_error, warn
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_backup import with_backup_keys, with_directory
 from kudu_storage.cli.table import FORMATS, table_text
+from kudu_storage.cli.units import Age
 from kudu_storage.errors import DiskError, KuduStorageError, NotFound
 
 if TYPE_CHECKING:
@@ -163,7 +163,7 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
     from kudu_storage.backup.inventory import matching
     from kudu_storage.backup.layout import time_text
     from kudu_storage.client.cluster import statuses
-    from kudu_storage.common.report_text import duration_text
+    from kudu_storage.common.times import duration_text
     from kudu_storage.object_stores.paths import root_of
 
     checking, is_expiring = Check(root_of(directory), keys, margin_s, max_age_s, connection.timeout_s), False

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kudu_storage.cli.hybrid_time import Age
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection, with_masters
+from kudu_storage.cli.units import Age
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.addresses import Address
@@ -36,7 +36,7 @@ def compare(masters: tuple[Address, ...], table_name: str, target_masters: tuple
     from kudu_storage.backup.comparing import compare_tables
     from kudu_storage.backup.rows import RowCount
     from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.common.report_text import duration_text
+    from kudu_storage.common.times import duration_text
 
     if latest and lag_max_s is not None:
         raise click.UsageError("--max_lag cannot be used with --latest")

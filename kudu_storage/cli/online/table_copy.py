@@ -14,6 +14,7 @@ from kudu_storage.cli.online.connection import Connection, Masters, with_connect
 from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
 from kudu_storage.cli.online.scan_text import warn_if_stale
 from kudu_storage.cli.online.table_backup import with_backup_keys
+from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 @click.option("--create_table_replication_factor", type=click.IntRange(-1), default=-1, metavar="NUMBER",
               help="Replication factor of the destination table. Default: that of the source table.")
 @click.option("--strict_column_id", is_flag=True, help="Require the two tables to have the same column IDs.")
-@click.option("--table_copy_throttler_bytes_per_sec", "bytes_a_second", type=click.IntRange(0), default=0,
+@click.option("--table_copy_throttler_bytes_per_sec", "bytes_a_second", type=Bytes(0), default=0,
               metavar="BYTES", help="Maximum copy rate, in bytes per second; 0 means no limit.")
 @click.option("--table_copy_throttler_burst_factor", type=float, hidden=True, expose_value=False)
 @click.option("--read_latest", is_flag=True,

@@ -10,6 +10,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.replace_tablet import unsafe_replace_tablet
 from kudu_storage.cli.table import FORMATS
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -151,7 +152,7 @@ def remove_replica(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, c
 @_with_tablet
 @click.argument("from_ts_uuid", metavar="FROM")
 @click.argument("to_ts_uuid", metavar="TO")
-@click.option("--move_copy_timeout_sec", type=click.IntRange(1), default=600, show_default=True, metavar="SECONDS",
+@click.option("--move_copy_timeout_sec", type=Seconds(1), default=600, show_default=True, metavar="SECONDS",
               help="Seconds to wait for the tablet copy to finish.")
 @with_connection
 def move_replica(masters: tuple[Address, ...], tablet_id: str, from_ts_uuid: str, to_ts_uuid: str,

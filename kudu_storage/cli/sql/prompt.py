@@ -12,7 +12,7 @@ from kudu_storage.cli.sql.prompt_history import History
 from kudu_storage.cli.sql.script_text import lines_of
 from kudu_storage.cli.sql.session import Failed, Session
 from kudu_storage.cli.sql.statements import Statement, is_command, split, statements_in
-from kudu_storage.cli.sql.terminal_text import counted
+from kudu_storage.common.report_text import counted
 
 _PROMPT, _CONTINUED = "sql> ", "...> "
 _GREETING: Final = "End a statement with a semicolon. .tables lists the tables, .help the commands, and Ctrl-D exits."

@@ -19,7 +19,8 @@ from kudu_storage.cli.sql.names import Names
 from kudu_storage.cli.sql.results import Output
 from kudu_storage.cli.sql.script_text import lines_of
 from kudu_storage.cli.sql.statements import Statement, is_command
-from kudu_storage.cli.sql.terminal_text import counted, escaped
+from kudu_storage.cli.sql.terminal_text import escaped
+from kudu_storage.common.report_text import counted
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReadOnly, RowErrors
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.interrupts import RecordingHandler, interruptible

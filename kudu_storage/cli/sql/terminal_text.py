@@ -49,10 +49,6 @@ def vertical_pages(names: Sequence[str], pages: Iterable[Sequence[Sequence[str |
         count += len(page[0])
 
 
-def counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"
-
-
 def _cells(values: Iterable[str | None]) -> list[str]:
     return ["NULL" if value is None else _IN_CELLS.sub(_escape, value) for value in values]
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from kudu_storage._native.rows.router import RoutedRows
-from kudu_storage.errors import InvalidArgument
 from kudu_storage.table.conditions import Condition
 from kudu_storage.table.wire_conditions import conditions_field
 
@@ -22,8 +21,3 @@ class BatchConditions:
         own = {row: given[position] for row, position in enumerate(part.positions_in_batch())
                if position in given} if given else {}
         return conditions_field(own, self.is_atomic)
-
-
-def not_atomic(why: str) -> InvalidArgument:
-    """Return the error for an atomic batch that cannot be one request to one tablet."""
-    return InvalidArgument(f"nothing of the atomic batch was written, because {why}")

@@ -26,13 +26,14 @@ from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tab
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
-from kudu_storage.client.cluster.write_conditions import BatchConditions, not_atomic
+from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.client.cluster.write_order import WriteOrder, WriteSlot
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import ClusterError, ConditionFailed, InvalidArgument, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Buffer, Method
+from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import Cells
 from kudu_storage.table.wire_conditions import cells_of
 

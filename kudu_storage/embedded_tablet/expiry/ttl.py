@@ -4,7 +4,7 @@ from __future__ import annotations
 import datetime
 from typing import Any, Final, NamedTuple, cast
 
-from kudu_storage.common.ages import AGE_MAX_S, parse_age
+from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Column, Predicate
@@ -46,13 +46,7 @@ def older_than(column: ColumnSchema, cutoff_s: float) -> Predicate:
 
 
 def _age_seconds(age: object) -> float:
-    if isinstance(age, datetime.timedelta):
-        seconds = age.total_seconds()
-    elif isinstance(age, str) and (parsed := parse_age(age)) is not None:
-        seconds = parsed
-    elif isinstance(age, (int, float)) and not isinstance(age, bool):
-        seconds = age
-    else:
+    if (seconds := duration_seconds(age)) is None:
         raise InvalidArgument(f"{age!r:.80} is not a valid age for ttl", advice=_AGE_ADVICE)
     if not 0 <= seconds <= AGE_MAX_S:
         raise InvalidArgument(f"the age for ttl must be between 0 and 1000 years, not {age!r:.80}")

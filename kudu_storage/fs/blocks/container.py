@@ -23,7 +23,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import secrets
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
@@ -34,6 +33,7 @@ from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.blocks.records import TYPE, Extent, FoldedRecords, align_up, compacted
 from kudu_storage.fs.files.encryption import FileCipher, apply_cipher, content_offset, encrypted, new_file
 from kudu_storage.fs.files.pb_container import container_bytes
+from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.write_throttle import PacedFile
 
 if TYPE_CHECKING:
@@ -288,18 +288,10 @@ class Container:
 
     def _replace_metadata(self, content: bytes) -> int:
         data, cipher = encrypted(content, self.directory.key)
-        temporary = f"{self.metadata_path}.kudutmp.{secrets.token_hex(3)}"
-        fd = self._classified(self.disk.open, temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
-            try:
-                self.disk.write(fd, data, 0, temporary)
-                self.disk.sync(fd, temporary)
-            finally:
-                self.close_file(fd)
-            self.disk.rename(temporary, self.metadata_path)
+            with replacing(self.metadata_path, self.disk) as fd:
+                self.disk.write(fd, data, 0, self.metadata_path)
         except DiskError as error:
-            with contextlib.suppress(DiskError):
-                self.disk.unlink(temporary)
             raise self.directory.classify(error) from error
         self._records_cipher = cipher
         return len(data)

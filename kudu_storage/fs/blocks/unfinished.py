@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -28,6 +27,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
+from kudu_storage.fs.files.replacement import replacing
 
 FILE_NAME: Final = "kudu-storage.unfinished"
 # Notes of other places stay, so the file may not get empty: then it is written anew.
@@ -137,15 +137,8 @@ class UnfinishedBlocks:
         for block_id, made in self._made.items():
             by_place.setdefault(made.metadata, {}).setdefault(made.container, []).append((block_id, made.offset))
         data = b"".join(_line_of({"made": blocks, "metadata": place}) for place, blocks in by_place.items())
-        temporary = f"{self._path}.kudutmp.{secrets.token_hex(3)}"
-        fd = self._disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-        try:
-            self._disk.write(fd, data, 0, temporary)
-            self._disk.sync(fd, temporary)
-        finally:
-            with contextlib.suppress(DiskError):
-                self._disk.close(fd)
-        self._disk.rename(temporary, self._path)
+        with replacing(self._path, self._disk) as fd:
+            self._disk.write(fd, data, 0, self._path)
         self._end, self._rewrite_bytes = len(data), max(_REWRITE_BYTES, 2 * len(data))
         self._has_durable_name = False      # if the sync fails, the next durable append repeats it
         self._disk.sync_dir(str(self._directory.path))

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, Final
 
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.fs.files.pb_container import sync_directory
+from kudu_storage.fs.files.replacement import sync_path
 
 _NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 # Segments, metadata, column files, snapshots, journals and all encrypted files begin so. Rows written over one would
@@ -69,7 +69,7 @@ def _renamed_at_the_end(target: str) -> Iterator[BinaryIO]:
         with contextlib.suppress(OSError):      # the error that brought us here is the one to report
             os.unlink(temporary)
         raise
-    sync_directory(os.path.dirname(target))
+    sync_path(os.path.dirname(target))
 
 
 def _temporary_beside(target: str) -> tuple[str, int]:

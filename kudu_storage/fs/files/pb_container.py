@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
@@ -48,13 +49,11 @@ if TYPE_CHECKING:
 
 __all__ = ["PbContainer", "read_container", "read_single", "write_container", "write_single"]
 
-_TEMPORARY_INFIX: Final = ".kudutmp."
 _U32: Final = struct.Struct("<I")
 _PLAINTEXT_TYPES: Final = ("kudu.InstanceMetadataPB", "kudu.DirInstanceMetadataPB")     # never encrypted, as in Kudu
 _DESCRIPTIONS_MAX: Final = 32
 _DESCRIPTION_BYTES_MAX: Final = 128 << 10
 _descriptions: Final[dict[bytes, Any]] = {}     # it only grows, so threads need no lock
-_leftovers: Final[dict[str, list[str]]] = {}    # by directory, the temporary files that could not be removed
 _MessageT = TypeVar("_MessageT", bound="Message")
 
 
@@ -243,57 +242,3 @@ def serialize(message: Message) -> bytes:
         raise InvalidArgument(f"a {message.DESCRIPTOR.full_name} lacks required fields: "
                               + ", ".join(missing_fields(message)))
     return bytes(message.SerializeToString())
-
-
-def replace_file(path: str, data: bytes, *, durable: bool = True, disk: Disk | None = None,
-                 verbatim: bool = False, mode: int | None = None) -> None:
-    """Atomically replace `path`: write `NAME.kudutmp.XXXXXX` beside it through `disk`, sync it, and rename it.
-
-    In an encrypted directory the file is encrypted, unless `verbatim`. `mode` sets its permissions regardless of the
-    umask, and raises OSError if it cannot. Other failures raise DiskError, with the system's `errno`.
-    """
-    if not verbatim:
-        data = stored_form(data, path)
-    disk = Disk() if disk is None else disk
-    directory, base = os.path.split(path)
-    directory = directory or "."
-    temporary = os.path.join(directory, base + _TEMPORARY_INFIX + os.urandom(4).hex())
-    descriptor = disk.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-    try:
-        try:
-            if mode is not None and stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:
-                os.fchmod(descriptor, mode)
-            disk.write(descriptor, data, 0, path)
-            if durable:
-                disk.sync(descriptor, path)
-        finally:
-            disk.close(descriptor)
-        disk.rename(temporary, path)
-    except BaseException:
-        _remove_temporary(disk, directory, temporary)
-        raise
-    for leftover in _leftovers.pop(directory, ()):
-        _remove_temporary(disk, directory, leftover)
-    if durable:
-        disk.sync_dir(directory)
-
-
-def sync_directory(directory: str) -> None:
-    """Make a directory's entries durable. Raises DiskError."""
-    try:
-        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-    except OSError as error:
-        raise DiskError(f"cannot sync the directory: {error.strerror}", path=directory) from error
-
-
-def _remove_temporary(disk: Disk, directory: str, path: str) -> None:
-    """If the disk fails, the next successful replace_file() in the directory tries again."""
-    try:
-        disk.unlink(path)
-    except DiskError as error:
-        if error.errno != errno.ENOENT:
-            _leftovers.setdefault(directory, []).append(path)

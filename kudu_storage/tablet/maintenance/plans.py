@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
+from kudu_storage.common.sizes import size_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.facts import AnchorFacts, StoreInMemory, TabletFacts
@@ -19,7 +20,6 @@ from kudu_storage.tablet.maintenance.policies import Action, Policy, disk_bytes_
 
 Bound = Literal["exactly", "at most", "about"]
 _ITEMS_SHOWN: Final = 4         # of a kind, in text
-_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,14 +112,6 @@ def plan_of(facts: TabletFacts, action: Action, policy: Policy | None = None) ->
         raise InvalidArgument(f"a maintenance action of tablet {action.tablet_id} was planned with the statistics of "
                               f"tablet {facts.tablet_id}")
     return _PLANS[action.kind](facts, action, policy or Policy())
-
-
-def size_text(count: int) -> str:
-    """Format a size, such as 359 B, 1.4 KiB or 2.0 MiB."""
-    value, unit = float(count), 0
-    while value >= 1024 and unit < len(_UNITS) - 1:
-        value, unit = value / 1024, unit + 1
-    return f"{count} B" if unit == 0 else f"{value:.1f} {_UNITS[unit]}"
 
 
 # -- flushes -----------------------------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -18,7 +19,6 @@ from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_cursor import Reading
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
-from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
 DELETED_COLUMN = "is_deleted"
@@ -43,6 +43,11 @@ class Wanted:
     is_descending: bool = False
 
 
+class ScannedRows(Protocol):
+    def require_usable(self) -> None: ...
+    def explained(self, error: KuduStorageError) -> KuduStorageError: ...
+
+
 class OpenScan:
     """An opened scan.
 
@@ -52,7 +57,7 @@ class OpenScan:
         op_index: The index that a replica must have applied to serve the snapshot, or 0 if `moment` suffices.
     """
 
-    def __init__(self, rows: TabletRows, view: View, snapshot: Snapshot, wanted: Wanted, *,
+    def __init__(self, rows: ScannedRows, view: View, snapshot: Snapshot, wanted: Wanted, *,
                  since: Snapshot | None, moment: int, op_index: int) -> None:
         for predicate in wanted.predicates:
             predicate.require_same_type(view.schema)

@@ -16,17 +16,16 @@ from __future__ import annotations
 
 import datetime
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, get_args
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.arguments import bounded, items, seconds
-from kudu_storage.common.hybrid_time import from_micros, hybrid_time_of
-from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.common.arguments import bounded, items, milliseconds, seconds
+from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.errors import CorruptionError, InvalidArgument, WrongType
 from kudu_storage.schema.keys import decode_key, encoded_key_of
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
@@ -37,8 +36,6 @@ from kudu_storage.tablet.scans.scan_cursor import Reading
 from kudu_storage.tablet.scans.scan_position import ScanPosition
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
-from kudu_storage.tablet.stores.ports import ReadClock
-from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
 if TYPE_CHECKING:
@@ -46,7 +43,6 @@ if TYPE_CHECKING:
 
 BATCH_ROWS = 4096
 THREADS_MAX = 256
-CLOCKS_DIFFER = from_micros(1_000_000)
 ReadMode = Literal["latest", "snapshot", "read_your_writes"]
 READ_MODES = get_args(ReadMode)
 
@@ -62,68 +58,82 @@ class ScanRequest(NamedTuple):
     timeout: float | None
 
 
-class Scanner:
-    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot."""
+class ScanOpener(Protocol):
+    """Opens the scan of one scanner, in this process or in the owner of a shared tablet."""
 
-    def __init__(self, rows: TabletRows, clock: ReadClock, timeout: float | None = None, *,
-                 source: Callable[[], tuple[TabletRows, ReadClock]] | None = None) -> None:
-        """If the rows may be replaced before the scan is opened, `source` supplies the current ones."""
-        self._rows = rows
-        self._clock = clock
-        self._source = source
+    @property
+    def tablet_id(self) -> str: ...
+    @property
+    def schema(self) -> Schema: ...
+    def open_scan(self, request: ScanRequest) -> OpenScan: ...
+
+    def later_moment(self, latest: int) -> int:
+        """Return a snapshot time that shows the same rows as `latest`, but stays above the history mark for longer."""
+
+
+class ScanSettings:
+    """The settings that the blocking scanner and the one for asyncio share. Each setter returns the scanner."""
+
+    def __init__(self, opener: ScanOpener, timeout: float | None) -> None:
+        self._opener = opener
         self._timeout = seconds(timeout)
         self._wanted = Wanted()
         self._mode: ReadMode = "latest"
         self._at: int | None = None
         self._since: int | None = None
         self._resumed: ScanPosition | None = None
-        self._scan: OpenScan | None = None
-        self._passage: Reading | None = None            # of has_more_rows() and next_batch()
-        self._reading_in_use: Reading | None = None     # the one that handed out the last row
-        self._closed = False
 
-    # -- what is wanted ------------------------------------------------------------------------------------------------
-    def add_predicate(self, predicate: Predicates) -> Scanner:
+    def _require_not_open(self) -> None:
+        """Check that the settings can still be changed."""
+
+    def _request(self) -> ScanRequest:
+        return ScanRequest(self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout)
+
+    def _limited(self, timeout: float | None) -> Self:
+        self._timeout = seconds(timeout)
+        return self
+
+    def add_predicate(self, predicate: Predicates) -> Self:
         """Add a predicate, several joined by `&`, or a list of them. A row must satisfy all predicates added."""
         self._require_not_open()
         found = list(predicates_in(predicate))
         for one in found:
-            self._position(one.column)
+            _position(self._opener.schema, one.column)
         self._wanted.predicates += found
         return self
 
-    def add_predicates(self, predicates: Iterable[Predicates]) -> Scanner:
+    def add_predicates(self, predicates: Iterable[Predicates]) -> Self:
         """Add several predicates, all of which a row must satisfy. Returns this scanner."""
         return self.add_predicate(predicates)
 
-    def set_projected_column_names(self, names: Sequence[str]) -> Scanner:
+    def set_projected_column_names(self, names: Sequence[str]) -> Self:
         """Select the columns to return, in this order. Returns this scanner."""
         self._require_not_open()
         found = [names] if isinstance(names, str) else items(names, "columns", "a list of column names")
         for name in found:
-            self._position(name)
+            _position(self._opener.schema, name)
         if len(set(found)) != len(found):
             raise InvalidArgument("a column appears twice in the projection")
         self._wanted.names = found
         return self
 
-    def set_projected_column_indexes(self, indexes: Sequence[int]) -> Scanner:
+    def set_projected_column_indexes(self, indexes: Sequence[int]) -> Self:
         """Select the columns to return by their indexes in the schema. Returns this scanner."""
-        names = self._rows.schema.names
+        names = self._opener.schema.names
         found = [bounded(i, "a column's index", -len(names), len(names) - 1)
                  for i in items(indexes, "columns", "a list of column indexes")]
         return self.set_projected_column_names([names[i] for i in found])
 
     def new_bound(self) -> PartialRow:
         """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
-        return PartialRow(self._rows.schema)
+        return PartialRow(self._opener.schema)
 
-    def add_lower_bound(self, bound: PartialRow | Record) -> Scanner:
+    def add_lower_bound(self, bound: PartialRow | Record) -> Self:
         """Return only rows whose primary key is greater than or equal to `bound`, which sets all key columns."""
         self._wanted.lower = max(self._bound_key(bound), self._wanted.lower)
         return self
 
-    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Scanner:
+    def add_exclusive_upper_bound(self, bound: PartialRow | Record) -> Self:
         """Return only rows whose primary key is less than `bound`, which sets all key columns."""
         key, upper = self._bound_key(bound), self._wanted.upper
         self._wanted.upper = key if upper is None else min(key, upper)
@@ -131,15 +141,15 @@ class Scanner:
 
     def _bound_key(self, bound: PartialRow | Record) -> bytes:
         self._require_not_open()
-        return encoded_key_of(bound if isinstance(bound, PartialRow) else PartialRow(self._rows.schema, bound))
+        return encoded_key_of(bound if isinstance(bound, PartialRow) else PartialRow(self._opener.schema, bound))
 
-    def set_timeout_ms(self, ms: float) -> Scanner:
+    def set_timeout_ms(self, ms: float) -> Self:
         """Limit how long a snapshot scan waits for operations in flight, in milliseconds."""
         self._require_not_open()
-        self._timeout = None if (wait_ms := seconds(ms, "a timeout in ms")) is None else wait_ms / 1000
+        self._timeout = milliseconds(ms, "a timeout in ms")
         return self
 
-    def set_limit(self, limit: int) -> Scanner:
+    def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""
         self._require_not_open()
         self._wanted.limit = bounded(limit, "a limit of rows")
@@ -148,13 +158,13 @@ class Scanner:
     limit = set_limit
     """Another name of set_limit()."""
 
-    def set_batch_rows(self, rows: int) -> Scanner:
+    def set_batch_rows(self, rows: int) -> Self:
         """Set the maximum number of rows in a batch. The default depends on the columns."""
         self._require_not_open()
         self._wanted.batch_rows = bounded(rows, "the number of rows in a batch", 1)
         return self
 
-    def set_threads(self, threads: int) -> Scanner:
+    def set_threads(self, threads: int) -> Self:
         """Set the number of background threads that read and decode. With 1, the caller does it. Ordered scans stay
         ordered (S1).
         """
@@ -162,7 +172,7 @@ class Scanner:
         self._wanted.threads = bounded(threads, "the number of threads", 1, THREADS_MAX)
         return self
 
-    def set_read_mode(self, mode: ReadMode) -> Scanner:
+    def set_read_mode(self, mode: ReadMode) -> Self:
         """Set the read mode: "latest" (all applied operations), "snapshot" (at `set_snapshot()`'s time, or now) or
         "read_your_writes" (now).
         """
@@ -172,14 +182,14 @@ class Scanner:
         self._mode = mode
         return self
 
-    def set_snapshot(self, at: int | datetime.datetime) -> Scanner:
+    def set_snapshot(self, at: int | datetime.datetime) -> Self:
         """Read the operations before `at`: a hybrid time, as from `now()`, or a datetime with a time zone."""
         self._require_not_open()
         self._at = hybrid_time_of(at)
         self._mode = "snapshot"
         return self
 
-    def set_diff(self, since: int | datetime.datetime, until: int | datetime.datetime | None = None) -> Scanner:
+    def set_diff(self, since: int | datetime.datetime, until: int | datetime.datetime | None = None) -> Self:
         """Make this a diff scan, as used by Kudu's incremental backups.
 
         It returns the rows that changed from `since` up to `until` (exclusive; by default now), as they are at `until`,
@@ -187,24 +197,46 @@ class Scanner:
         inserted and deleted in that interval are left out.
         """
         self._require_not_open()
-        if self._rows.schema.find(DELETED_COLUMN) is not None:
+        if self._opener.schema.find(DELETED_COLUMN) is not None:
             raise InvalidArgument(f"a diff scan adds a column named {DELETED_COLUMN}, but the table already has one")
         begin, end = hybrid_time_of(since), None if until is None else hybrid_time_of(until)
         self._since, self._at, self._mode = begin, end, "snapshot"
         self._wanted.ordered = True
         return self
 
-    def set_fault_tolerant(self, ordered: bool = True) -> Scanner:
+    def set_fault_tolerant(self, ordered: bool = True) -> Self:
         """Return the rows in primary key order (S1)."""
         self._require_not_open()
         self._wanted.ordered = bool(ordered)
         return self
 
-    def ordered(self, *, descending: bool = False) -> Scanner:
+    def ordered(self, *, descending: bool = False) -> Self:
         """Return the rows in primary key order (S1). A descending scan uses one thread, and cannot be a diff scan."""
         self.set_fault_tolerant()
         self._wanted.is_descending = bool(descending)
         return self
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the returned rows."""
+        names = self._wanted.names
+        read = self._opener.schema if names is None else self._opener.schema.project(names)
+        return read if self._since is None else with_deleted_column(read, DELETED_COLUMN)
+
+    def get_projection_schema(self) -> Schema:
+        """Return the schema of the returned rows."""
+        return self.schema
+
+
+class Scanner(ScanSettings):
+    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot."""
+
+    def __init__(self, opener: ScanOpener, timeout: float | None = None) -> None:
+        super().__init__(opener, timeout)
+        self._scan: OpenScan | None = None
+        self._passage: Reading | None = None            # of has_more_rows() and next_batch()
+        self._reading_in_use: Reading | None = None     # the one that handed out the last row
+        self._closed = False
 
     def resume(self, position: ScanPosition | str) -> Scanner:
         """Continue after the last row that another scan returned, in the same order and at the same snapshot.
@@ -222,12 +254,12 @@ class Scanner:
         """
         self._require_not_open()
         found = ScanPosition(position)
-        if found.tablet_id != self._rows.tablet_id:
+        if found.tablet_id != self._opener.tablet_id:
             raise InvalidArgument(f"the scan position belongs to tablet {found.tablet_id}, but this is tablet "
-                                  f"{self._rows.tablet_id}",
+                                  f"{self._opener.tablet_id}",
                                   advice="a replica of that tablet")
         if found.last_key is not None:
-            _check_key(self._rows.schema, found.last_key)
+            _check_key(self._opener.schema, found.last_key)
         if self._since is None:
             self._since = found.since
         self._wanted.is_descending |= found.is_descending
@@ -313,6 +345,10 @@ class Scanner:
         self._opened()
         return ColumnarResponses(self)
 
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return `to_arrow()` as dicts by column name."""
+        return self.to_arrow().to_dicts()
+
     def to_polars(self) -> Any:
         """Return `to_arrow()` as a polars.DataFrame. Raises MissingExtra."""
         return polars_frame(self.to_arrow())
@@ -348,21 +384,13 @@ class Scanner:
             raise InvalidArgument("this scan cannot be resumed, because it is not ordered",
                                   advice="ordered() before opening the scanner")
         scan = self._opened() if self._scan is None else self._scan     # also when it is closed
-        return ScanPosition.of(self._rows.tablet_id, scan.op_index, scan.moment, self._since,
+        return ScanPosition.of(self._opener.tablet_id, scan.op_index, scan.moment, self._since,
                                scan.last_key(self._reading_in_use), descending=self._wanted.is_descending)
 
     @property
     def schema(self) -> Schema:
         """The schema of the returned rows."""
-        if self._scan is not None:
-            return self._scan.schema
-        names = self._wanted.names
-        read = self._rows.schema if names is None else self._rows.schema.project(names)
-        return read if self._since is None else with_deleted_column(read, DELETED_COLUMN)
-
-    def get_projection_schema(self) -> Schema:
-        """Return the schema of the returned rows."""
-        return self.schema
+        return super().schema if self._scan is None else self._scan.schema
 
     def close(self) -> None:
         """Release the scan's files. Idempotent.
@@ -456,90 +484,8 @@ class Scanner:
         if self._closed:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
         if self._scan is None:
-            if self._source is not None:
-                self._rows, self._clock = self._source()
-            self._rows.require_usable()
-            self._scan = self._open()
+            self._scan = self._opener.open_scan(self._request())
         return self._scan
-
-    def _request(self) -> ScanRequest:
-        return ScanRequest(self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout)
-
-    def _open_as(self, request: ScanRequest) -> OpenScan:
-        """Open the scan that another scanner was configured for."""
-        self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout = request
-        return self._opened()
-
-    def _open(self) -> OpenScan:
-        self._check_resumed()
-        if self._wanted.is_descending and self._since is not None:
-            raise InvalidArgument("a diff scan cannot be descending", advice="ordered() without `descending`")
-        rows, resumed = self._rows, self._resumed
-        op_index = rows.applied_index      # before the snapshot is taken: then the snapshot has it
-        snapshot, view = rows.read_point(rows.latest if self._mode == "latest" else self._at_time)
-        moment = snapshot.all_before
-        if resumed is not None:
-            if rows.applied_index < resumed.op_index:
-                raise InvalidArgument(f"this replica has applied operations up to {rows.applied_index}, but the scan "
-                                      f"position's snapshot needs those up to {resumed.op_index}",
-                                      advice="a replica that has caught up")
-            op_index, moment = resumed.op_index, resumed.snapshot
-        elif self._mode != "latest":
-            if rows.applied_timestamp >= moment:
-                op_index = 0                # some of what is applied is behind the snapshot
-        elif self._wanted.ordered:
-            moment = self._later_moment(moment)
-        since = None if self._since is None else self._beginning(self._since, snapshot)
-        return OpenScan(rows, view, snapshot, self._wanted, since=since, moment=moment, op_index=op_index)
-
-    def _later_moment(self, latest: int) -> int:
-        """Return a snapshot time that shows the same rows as `latest`, but stays above the history mark for longer.
-
-        `latest` is just above the last operation. If that is old, the next operation may move the history mark past it.
-        The result is then a little before now, to allow for replicas whose clocks are slightly behind.
-        """
-        kept_from = self._rows.coming_history_mark
-        if 2 * (latest - kept_from) >= from_micros(time.time_ns() // 1000) - kept_from:
-            return latest
-        try:
-            now = self._clock.now()
-        except KuduStorageError:        # it cannot be promised, on a full disk for one
-            return latest
-        came_between = not self._clock.is_idle or self._rows.applied_timestamp >= latest
-        return latest if came_between else max(latest, now - CLOCKS_DIFFER)
-
-    def _check_resumed(self) -> None:
-        """Raise InvalidArgument if a resumed scan asks for a different snapshot than its position has."""
-        resumed = self._resumed
-        if resumed is None:
-            return
-        if self._mode != "snapshot" or self._at not in (None, resumed.snapshot) or self._since != resumed.since:
-            raise InvalidArgument("a resumed scan must use the snapshot of its position, but a different snapshot "
-                                  "was requested",
-                                  advice="resume() without set_snapshot(), set_diff() and set_read_mode()")
-        if self._wanted.is_descending != resumed.is_descending:
-            raise InvalidArgument("a resumed scan must keep the direction of its position",
-                                  advice="resume() without ordered()")
-
-    def _at_time(self) -> Snapshot:
-        clock = self._clock
-        if self._resumed is not None:
-            latest, at = self._rows.latest(), self._resumed.snapshot
-            return latest if latest.all_before == at else clock.snapshot_at(at, self._timeout)
-        at = clock.now() if self._at is None or self._mode == "read_your_writes" else self._at
-        if self._since is not None and self._at is None:
-            at = max(at, self._since)       # nothing has changed since, or the clock refuses a time to come
-        return clock.snapshot_at(at, self._timeout)
-
-    def _beginning(self, since: int, end: Snapshot) -> Snapshot:
-        beginning = self._rows.read_point(lambda: Snapshot(since))[0]      # not below the history mark
-        if beginning.all_before > end.all_before:
-            raise InvalidArgument(f"the diff scan starts at {beginning.all_before}, which is after its end at "
-                                  f"{end.all_before}")
-        return beginning
-
-    def _position(self, name: str) -> int:
-        return _position(self._rows.schema, name)
 
     def _require_not_open(self) -> None:
         if self._closed or self._scan is not None:

@@ -16,12 +16,14 @@ H4  H1 assumes that the age was never lower. So this package records its mark in
 """
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final, Literal, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument
 
 # How long new tablets keep history by default, as in current Kudu.
@@ -114,8 +116,10 @@ def moment_text(timestamp: int) -> str:
         return ""
 
 
-def checked_history_seconds(seconds: int) -> int:
+def checked_history_seconds(seconds: int | str) -> int:
     """Validate a history age for a superblock. Raises InvalidArgument, WrongType."""
+    if not isinstance(seconds, int | float) and (spelled := duration_seconds(seconds)) is not None:
+        seconds = math.ceil(spelled)
     number = whole_number(seconds, "the history retention in seconds")
     if isinstance(seconds, bool) or not FOR_EVER <= number < 1 << 31:
         raise InvalidArgument(f"{seconds!r} seconds is not a valid history retention",

@@ -29,7 +29,8 @@ from kudu_storage.errors import CorruptionError, InternalError, InvalidArgument,
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.fs.files.encryption import read_content
-from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, replace_file, serialize
+from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, serialize
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE, set_schema
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema

@@ -8,7 +8,7 @@ K2  replicate() never waits for the disk. commit() may, for space in the queue.
 """
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from typing import Any, Protocol
 
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -106,9 +106,6 @@ class LogSink(Protocol):
         """Durably promise that later operations are above this hybrid time. Syncs at most once a second. Raises
         DiskError.
         """
-
-    async def aside(self, function: Callable[[], object]) -> None:
-        """Run a blocking function without blocking the event loop."""
 
     def stats(self) -> dict[str, Any]: ...
 

@@ -14,7 +14,7 @@ from kudu_storage.schema.frames import source_of
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport, row_errors
-from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
+from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
 
 BATCH_BYTES: Final = MIB // 2
 # Appended and not waited for: what the log's queue holds, and what is being applied.
@@ -22,12 +22,12 @@ IN_FLIGHT_MAX: Final = 8
 
 
 class _Writer:
-    def __init__(self, leader: SoleLeader, kind: int, timeout: float | None, error_limit: int) -> None:
+    def __init__(self, leader: AnyLeader, kind: int, timeout: float | None, error_limit: int) -> None:
         self._leader = leader
         self._kind = kind
         self._timeout = timeout
         self._error_limit = error_limit
-        self._sent: deque[InFlight] = deque()
+        self._sent: deque[SentBatch] = deque()
         self._written = 0
         self._errors: list[RowError] = []
         self._failed = 0
@@ -94,7 +94,7 @@ class _Writer:
         operation.batch = None
 
 
-def write_arrow(leader: SoleLeader, data: Any, kind: str, *, timeout: float | None = None,
+def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | None = None,
                 error_limit: int = 1000) -> WriteReport:
     """Apply one operation of `kind` for each row of `data`. The rows are durable and readable on return.
 

@@ -14,7 +14,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
-    from kudu_storage.tablet.writes.sole_leader import SoleLeader
+    from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
 
 _log = get_logger(__name__)
 _PROGRAM_ENDED: Final = "the program ended before flush() or close()"
@@ -24,7 +24,7 @@ class OpenSession(Protocol):
     """The methods of a session (session.py) that this module uses."""
 
     @property
-    def leader(self) -> SoleLeader: ...
+    def leader(self) -> AnyLeader: ...
 
     @property
     def flush_mode(self) -> FlushMode: ...
@@ -51,9 +51,9 @@ def note_closed(session: OpenSession) -> None:
     _open.discard(session)
 
 
-def open_sessions(leader: SoleLeader | None = None) -> list[OpenSession]:
+def open_sessions(rows: WrittenRows | None = None) -> list[OpenSession]:
     """Return the open sessions of one tablet, or of all."""
-    return [session for session in _open if leader is None or session.leader.rows is leader.rows]
+    return [session for session in _open if rows is None or session.leader.rows is rows]
 
 
 def log_unwritten(count: int, why: str) -> None:
@@ -77,8 +77,8 @@ class ClosingSessions:
     `left_by` is the name of the exception that left the tablet's `with` block, in which case nothing is raised (E2).
     """
 
-    def __init__(self, leader: SoleLeader, left_by: str | None) -> None:
-        self._sessions = open_sessions(leader)
+    def __init__(self, rows: WrittenRows, left_by: str | None) -> None:
+        self._sessions = open_sessions(rows)
         self._left_by = left_by
         self._refused: list[RowErrors] = []
         self._error: KuduStorageError | None = None

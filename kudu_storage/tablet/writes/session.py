@@ -29,8 +29,9 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.threads import Timer
-from kudu_storage.common.arguments import bounded, seconds
+from kudu_storage.common.arguments import bounded, milliseconds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import (
@@ -47,10 +48,11 @@ from kudu_storage.errors import (
     SessionFull,
 )
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.operations import KINDS, FlushMode, Record, WriteOperation, schema_of
+from kudu_storage.table.operations import FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
+from kudu_storage.table.row_writes import NewOperations
+from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
 from kudu_storage.tablet.writes.open_sessions import log_dropped, log_rejected, log_unwritten, note_closed, note_open
-from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -66,7 +68,7 @@ BATCH_BYTES: Final = MIB            # a write request's operations
 class _Sent:
     """A batch in the log or its queue, whose row results have not been collected yet."""
 
-    operation: InFlight
+    operation: SentBatch
     batch: RowBatch
     kinds: list[int]
     is_discarded: bool = False      # It is dropped if it turns out to be withdrawn.
@@ -77,10 +79,10 @@ class _Sent:
         return self.operation.is_lost
 
 
-class Session:
+class Session(NewOperations[WriteOperation]):
     """A write session, which batches row operations and reports their errors. Use `Tablet.new_session()`."""
 
-    def __init__(self, leader: SoleLeader, *, flush_mode: str = "manual", timeout: float | None = None,
+    def __init__(self, leader: AnyLeader, *, flush_mode: str = "manual", timeout: float | None = None,
                  buffer_size: int | str = 64 * MIB, error_limit: int = 1000, flush_interval: float = 1.0) -> None:
         self._leader = leader
         self._lock = StepLock("a session method")
@@ -103,45 +105,12 @@ class Session:
         note_open(self)
 
     @property
-    def leader(self) -> SoleLeader:
-        """The sole leader of the session's tablet."""
+    def leader(self) -> AnyLeader:
+        """The leader of the session's tablet."""
         return self._leader
 
-    # -- kudu-python's verbs -------------------------------------------------------------------------------------------
-    def new_insert(self, record: Record = None) -> WriteOperation:
-        """Return an INSERT operation, which fails if the key exists. `record` is a dict by column name, or a
-        sequence of values in column order. Pass the operation to `Session.apply()`."""
-        return new_operation(self._leader.rows.schema, "insert", record)
-
-    def new_insert_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
-        return new_operation(self._leader.rows.schema, "insert_ignore", record)
-
-    def new_upsert(self, record: Record = None) -> WriteOperation:
-        """Return an UPSERT operation, which inserts the row or updates the existing one."""
-        return new_operation(self._leader.rows.schema, "upsert", record)
-
-    def new_upsert_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an UPSERT_IGNORE operation, an upsert that ignores updates of immutable columns."""
-        return new_operation(self._leader.rows.schema, "upsert_ignore", record)
-
-    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        """Return an UPDATE operation, which fails if the key does not exist. With `expect`, a dict by column name, it
-        fails with ConditionFailed unless the row has these values."""
-        return new_operation(self._leader.rows.schema, "update", record, expect)
-
-    def new_update_ignore(self, record: Record = None) -> WriteOperation:
-        """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
-        return new_operation(self._leader.rows.schema, "update_ignore", record)
-
-    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        """Return a DELETE operation, which fails if the key does not exist. With `expect`, a dict by column name, it
-        fails with ConditionFailed unless the row has these values."""
-        return new_operation(self._leader.rows.schema, "delete", record, expect)
-
-    def new_delete_ignore(self, record: Record = None) -> WriteOperation:
-        """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
-        return new_operation(self._leader.rows.schema, "delete_ignore", record)
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
+        return WriteOperation(kind, self._leader.rows.schema, record, expect)
 
     @property
     def flush_mode(self) -> FlushMode:
@@ -158,7 +127,7 @@ class Session:
 
     def set_timeout_ms(self, timeout_ms: float) -> None:
         """Set how long `flush()` waits by default, in milliseconds."""
-        self._timeout = None if (wait_ms := seconds(timeout_ms, "a timeout in ms")) is None else wait_ms / 1000
+        self._timeout = milliseconds(timeout_ms, "a timeout in ms")
 
     def set_mutation_buffer_space(self, size_bytes: int) -> None:
         """Change `buffer_size`, the limit on buffered operations."""
@@ -245,7 +214,7 @@ class Session:
                     await oldest.token
                     self._leader.settle(oldest)
                 else:                   # the tablet is quiesced
-                    await self._leader.aside(self._leader.wait_oldest)
+                    await in_thread(self._leader.wait_oldest)
         while (sent := self._oldest()) is not None:
             with contextlib.suppress(NoSpace):      # reported by settle()
                 await sent.operation.token
@@ -555,10 +524,6 @@ class Session:
 
 if TYPE_CHECKING:
     _conforms: type[SessionProtocol] = Session
-
-
-def new_operation(schema: Schema, kind: str, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-    return WriteOperation(KINDS[kind], schema, record, expect)
 
 
 def _mode(flush_mode: str) -> FlushMode:

@@ -597,10 +597,6 @@ class SoleLeader:
         """Wait until every COMMIT queued so far survives a power loss. Raises as LogSink.sync()."""
         self._sink.sync()
 
-    async def aside(self, function: Callable[[], object]) -> None:
-        """As LogSink.aside()."""
-        await self._sink.aside(function)
-
     def move_anchors(self) -> dict[str, int]:
         """Anchor the log at each store's first operation, and nowhere else (stores/rows.T8). Returns the anchors by
         owner.

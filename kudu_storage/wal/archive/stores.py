@@ -16,6 +16,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
+from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.object_stores.paths import RemotePath
 
 PIECE_BYTES: Final = MIB
@@ -105,34 +106,24 @@ class DirectoryStore:
         with contextlib.closing(_locked(directory)):
             is_new = not os.path.lexists(path)
             if is_new:
-                try:
-                    self._write(temporary, content)
-                    self._disk.rename(temporary, path)
-                except BaseException:
-                    with contextlib.suppress(DiskError):
-                        self._disk.unlink(temporary)
-                    raise
+                self._write(path, temporary, content)
             self._disk.sync_dir(directory)
             return is_new
 
     def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
         path, temporary = (os.path.join(self._root, directory, one) for one in (name, temporary))
-        self._write(temporary, lambda: [data])
-        self._disk.rename(temporary, path)
+        self._write(path, temporary, lambda: [data])
 
-    def _write(self, path: str, content: Content) -> None:
-        if os.path.lexists(path):
-            self._disk.unlink(path)
-        fd, offset = self._disk.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL), 0
-        try:
+    def _write(self, path: str, temporary: str, content: Content) -> None:
+        if os.path.lexists(temporary):
+            self._disk.unlink(temporary)
+        with replacing(path, self._disk, temporary=temporary) as fd:
+            offset = 0
             for piece in content():
-                self._disk.write(fd, piece, offset, path)
+                self._disk.write(fd, piece, offset, temporary)
                 offset += len(piece)
-            self._disk.sync(fd, path)
             if any(os.pread(fd, PIECE_BYTES, i * PIECE_BYTES) != piece for i, piece in enumerate(content())):
-                raise DiskError("the copy differs from the original", path=path)
-        finally:
-            self._disk.close(fd)
+                raise DiskError("the copy differs from the original", path=temporary)
 
 
 def _locked(directory: str) -> LockFile:

@@ -16,6 +16,7 @@ from typing import Any, Final
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, Truncated
+from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.log_key import store_log_key
@@ -94,7 +95,7 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str]) -> Re
         problems = log.problems
     for name, position in consumer_files(os.fspath(directory)).items():
         NumberFile(consumer_path(target, name)).write(position.number, Disk())
-    _sync_directory(target)
+    sync_path(target)
     return RepairReport(tuple(pieces), tuple(problems))
 
 
@@ -208,11 +209,3 @@ def _copy(segment: Segment, target: str, size: int, total: int) -> None:
             os.fsync(writer.fileno())
     except OSError as error:
         raise DiskError(f"cannot copy to {target}: {error.strerror}", path=segment.path) from error
-
-
-def _sync_directory(path: str) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

@@ -1,7 +1,8 @@
 """Tables and lengths of time in reports."""
 import pytest
 
-from kudu_storage.common.report_text import duration_text, table_lines
+from kudu_storage.common.report_text import table_lines
+from kudu_storage.common.times import duration_text
 
 
 def test_columns_are_as_wide_as_their_longest_cell() -> None:

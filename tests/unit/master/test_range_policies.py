@@ -12,9 +12,10 @@ from kudu_servers.local.tables import schema_of
 from kudu_servers.master.rules.forgetting import forgotten_before, with_forgotten_before
 from kudu_servers.master.rules.range_policies import set_policy, stored_policy
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_storage.admin.ranges.periods import UNITS, time_text
+from kudu_storage.admin.ranges.periods import UNITS
 from kudu_storage.admin.ranges.planner import Planner
 from kudu_storage.admin.ranges.policy import parse_policy
+from kudu_storage.common.times import utc_text
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import PartitionSchema
 
@@ -157,6 +158,6 @@ def test_a_shorter_unit_does_not_shorten_retention_unasked():
 def test_only_a_confirmed_time_sets_a_retention_clock_again():
     table, later = with_forgotten_before(entry_with(unit="day"), 7), NOW + 99 * DAY_S
     assert stored_policy(entry_with(table, now=later, unit="day", keep=2)).retention_time == NOW
-    assert stored_policy(entry_with(table, now=later, confirmed_time=time_text(later))).retention_time == later
+    assert stored_policy(entry_with(table, now=later, confirmed_time=utc_text(later))).retention_time == later
     assert stored_policy(table).configs == configs(unit="day", keep=2)
     assert not stored_policy(entry_with(table, unit="")).configs and forgotten_before(table) == 7

@@ -11,7 +11,7 @@ import pytest
 from support.thread_limit import thread_limit
 from support.waiting import in_loop
 
-from kudu_servers.tablet_replica.apply_pool import ApplyPool
+from kudu_storage.background.loop_pool import LoopPool
 
 
 def outcome(pool, work):
@@ -26,7 +26,7 @@ async def test_each_result_and_error_comes_back_while_other_work_blocks():
         return [await outcome(pool, partial(operator.floordiv, 1000, n)) for n in range(100)]
 
     gate = threading.Lock()
-    with closing(ApplyPool(asyncio.get_running_loop(), "tested")) as pool:
+    with closing(LoopPool(asyncio.get_running_loop(), "tested")) as pool:
         with gate:
             blocked = outcome(pool, gate.acquire)
             for error, *results in await asyncio.gather(*[in_turn() for _ in range(8)]):
@@ -41,7 +41,7 @@ def test_a_receiver_that_raises_does_not_keep_the_next_one_waiting():
         loop = asyncio.get_running_loop()
         logged = loop.create_future()
         loop.set_exception_handler(lambda _, context: logged.set_result(context["exception"]))
-        with closing(ApplyPool(loop, "tested")) as pool:
+        with closing(LoopPool(loop, "tested")) as pool:
             pool.submit(int, {}.pop)
             assert await outcome(pool, list) == [] and type(await logged) is KeyError
 
@@ -53,7 +53,7 @@ def test_work_is_done_although_a_thread_could_not_start(threads: int) -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         results = [loop.create_future() for _ in range(3)]
-        with closing(ApplyPool(loop, "tested")) as pool:
+        with closing(LoopPool(loop, "tested")) as pool:
             with thread_limit(threads):
                 for result in results:
                     pool.submit(lambda: "applied", result.set_result)

@@ -36,7 +36,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.extension import add_data_directories
 from kudu_storage.fs.file_system import check_file_system, format_file_system
-from kudu_storage.fs.files.pb_container import replace_file
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.files.space import DiskSpace
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.schema.row_codec import RowOp

@@ -17,9 +17,10 @@ from support.tablet.maintained import (
     tablet,
 )
 
+from kudu_storage.common.sizes import size_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.facts import LogFacts, MemoryFacts, TabletFacts
-from kudu_storage.tablet.maintenance.plans import Plan, plan_of, size_text
+from kudu_storage.tablet.maintenance.plans import Plan, plan_of
 from kudu_storage.tablet.maintenance.policies import Action, Policy, possible_actions
 
 ROWS = rows_in_memory(70 * MIB, 80 * MIB, 60, store_id=12, log_index=100)

@@ -339,10 +339,10 @@ def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: P
                                                                      monkeypatch: pytest.MonkeyPatch) -> None:
     write_log(tmp_path, [ops((1, SLOTS_PER_CHUNK - 1), (1, SLOTS_PER_CHUNK))])
     calls: list[str] = []
-    fsync, rename, sync_directory = os.fsync, os.rename, log_index.sync_directory
+    fsync, rename, sync_path = os.fsync, os.rename, log_index.sync_path
     monkeypatch.setattr(log_index.os, "fsync", lambda fd: (calls.append("sync"), fsync(fd)))
     monkeypatch.setattr(log_index.os, "rename", lambda a, b: (calls.append("rename"), rename(a, b)))
-    monkeypatch.setattr(log_index, "sync_directory", lambda path: (calls.append("folder"), sync_directory(path)))
+    monkeypatch.setattr(log_index, "sync_path", lambda path: (calls.append("folder"), sync_path(path)))
     rebuild_from(tmp_path)
     assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the directory's own
 

@@ -10,9 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.effort import tries
 
+from kudu_storage.common.times import utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
-from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts, plan_gc, time_text
+from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts, plan_gc
 
 SECOND = 1_000_000
 NOW = 1_700_000_000 * SECOND
@@ -178,8 +179,8 @@ def test_reasons_and_results_render_as_text_and_json() -> None:
 
 
 def test_times_outside_the_calendar_are_printed_as_numbers() -> None:
-    assert time_text(0.0) == "1970-01-01T00:00:00.000Z"
-    assert time_text(1e300).endswith(" s")
+    assert utc_text(0.0, "milliseconds") == "1970-01-01T00:00:00.000Z"
+    assert utc_text(1e300, "milliseconds").endswith(" s")
 
 
 # -- any log -----------------------------------------------------------------------------------------------------------

@@ -23,8 +23,8 @@ from support.servers.timed_tables import (
 )
 from support.waiting import wait_until
 
-from kudu_storage.admin.ranges.periods import time_text
 from kudu_storage.backup import backup_table, restore_table
+from kudu_storage.common.times import utc_text
 from kudu_storage.errors import ClusterError, KuduInvalidArgument
 from sim.cluster.local_cluster import Machines, SimulatedCluster
 from sim.cluster.scripted.test_changed_past import copy_once, copying
@@ -82,7 +82,7 @@ def test_ranges_move_with_time_and_not_with_clocks(cluster, client):
     until_ranges(client, [*span(day + 1, day + 3), day + 102, day + 103])
     assert row_days(table) == [day + 1]
     assert "confirmed_time" in page_of(cluster, table)["range_policy"]["warning"]
-    change_policy(client, confirmed_time=time_text(time.time()))
+    change_policy(client, confirmed_time=utc_text(time.time()))
     until_ranges(client, [day + 102, day + 103])
 
 

@@ -1,6 +1,6 @@
-"""The apply thread pool: applies committed operations for all tablets of a server, and notifies its event loop.
+"""A thread pool for the hot paths of an event loop. A server has one that applies operations, and one for scans.
 
-A standard executor would cost two futures, a lock and a socket write for each batch. Here a result costs one queue
+A standard executor would cost two futures, a lock and a socket write for each job. Here a result costs one queue
 entry, and the loop is woken once for all results that are ready.
 """
 from __future__ import annotations
@@ -19,13 +19,13 @@ _START_RETRY_S: Final = 0.1
 _Result = TypeVar("_Result")
 
 
-class ApplyPool:
+class LoopPool:
     """A thread pool that is used from the loop's thread. It starts a thread when all others are busy."""
 
-    def __init__(self, loop: AbstractEventLoop, name: str) -> None:
+    def __init__(self, loop: AbstractEventLoop, name: str, threads_max: int | None = None) -> None:
         self._loop = loop
         self._name = name
-        self._threads_max = max(_THREADS_MIN, len(os.sched_getaffinity(0)))
+        self._threads_max = threads_max or max(_THREADS_MIN, len(os.sched_getaffinity(0)))
         self._threads: list[threading.Thread] = []
         self._in_flight = 0
         self._work: SimpleQueue[tuple[Callable[[], Any], Callable[[Any], None]] | None] = SimpleQueue()
@@ -60,10 +60,14 @@ class ApplyPool:
         item = self._work.get()
         if item is None:
             return False
+        work, done = item
         try:
-            self._done.append((item[1], item[0]()))
+            result = work()
         except BaseException as error:
-            self._done.append((item[1], error))
+            result = error
+        del item, work      # The work releases its tablet before the loop learns that it is done.
+        self._done.append((done, result))
+        del done, result
         if not self._is_woken:
             self._is_woken = True
             os.eventfd_write(self._fd, 1)
@@ -78,8 +82,8 @@ class ApplyPool:
             try:
                 done(result)
             except Exception as error:      # a bug in one tablet must not leave the others' results in the queue
-                self._loop.call_exception_handler({"message": "failed to report applied operations to their "
-                                                   "tablet", "exception": error})
+                self._loop.call_exception_handler({"message": f"failed to report a result of the {self._name} threads",
+                                                   "exception": error})
 
     def close(self) -> None:
         """Stop the threads. Call this once no work is in flight."""

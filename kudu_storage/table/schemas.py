@@ -1,19 +1,16 @@
-"""Derives a table's schema from the columns of a data frame.
-
-    builder = schema_builder_from(frame, "id")
-    builder.add_column("note", string)
-    schema = builder.build()
-"""
+"""Schemas in one expression: from a dict of column types, or from the columns of a data frame. Pure."""
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kudu_storage._native.columns.arrow_fields import arrow_fields
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
 from kudu_storage.schema.builder import SchemaBuilder, schema_builder
 from kudu_storage.schema.frames import is_nameless_index, with_named_index
+from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.user_types import KuduType
 
 # Unsigned integers get the smallest type that holds all of them.
@@ -21,6 +18,49 @@ _KINDS: Final = {"b": "bool", "c": "int8", "C": "int16", "s": "int16", "S": "int
                  "l": "int64", "e": "float", "f": "float", "g": "double", "tdD": "date", "tdm": "date",
                  **dict.fromkeys(TEXTS, "string"), **dict.fromkeys(BINARIES, "binary")}
 _DECIMAL_DIGITS_MAX: Final = 38
+_COLUMN: Final = re.compile(r"(\w+)(?: ?\( ?(\d{1,9})(?: ?, ?(\d{1,9}))? ?\))?(?: (key|not null))?")
+
+
+def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None) -> Schema:
+    """Return the schema for a new table, embedded or in a cluster. Its key columns come first.
+
+        schema_of({"id": "int64 key", "name": "string not null", "price": "decimal(9, 2)"})
+        schema_of(frame, primary_key=["host", "at"])
+
+    For encodings, defaults and comments, use `schema_builder()`.
+
+    Args:
+        columns: The types by column name, each with an optional `key` or `not null`. Or an Arrow schema, or a table or
+            frame of pyarrow, polars, pandas or DuckDB.
+        primary_key: The key's columns, most significant first, unless `columns` marks them.
+
+    Raises:
+        InvalidArgument: A type or the key is not valid.
+    """
+    keys = [primary_key] if isinstance(primary_key, str) else list(primary_key or ())
+    if not isinstance(columns, Mapping) or hasattr(columns, "__arrow_c_schema__"):
+        if not any(hasattr(columns, name) for name in ("__arrow_c_schema__", "__arrow_c_stream__")):
+            raise WrongType(f"columns must be a dict of types, an Arrow schema or a data frame, not {columns!r:.80}")
+        if not keys:
+            raise InvalidArgument("a table needs a primary key column", advice='primary_key="id"')
+        return schema_builder_from(columns, keys).build()
+    builder, marked = schema_builder(), []
+    for name, text in columns.items():
+        found = _COLUMN.fullmatch(" ".join(str(text).lower().split()))
+        if found is None:
+            raise InvalidArgument(f"column {name}: {text!r:.80} is not a type with an optional `key` or `not null`",
+                                  advice='"int64 key", "string", "varchar(20) not null", "decimal(9, 2)"')
+        size, scale = (None if digits is None else int(digits) for digits in found.group(2, 3))
+        length, precision = (size, None) if found[1] == "varchar" else (None, size)
+        builder.add_column(name, found[1], nullable=found[4] is None and name not in keys, length=length,
+                           precision=precision, scale=scale)
+        if found[4] == "key":
+            marked.append(name)
+    if marked and keys:
+        raise InvalidArgument("the key is given twice: by `key` in a column's type, and by primary_key")
+    if not marked and not keys:
+        raise InvalidArgument("a table needs a primary key column", advice='{"id": "int64 key", ...}')
+    return builder.set_primary_keys(marked or keys).build()
 
 
 def schema_builder_from(data: Any, primary_keys: str | Sequence[str], *,

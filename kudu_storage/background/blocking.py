@@ -1,0 +1,75 @@
+"""Runs blocking work for a coroutine. asyncio is imported on first use, so a program without it does not load it.
+
+The work runs in the event loop's default executor, which a server sizes itself. But a program's own jobs may occupy
+that one for any time, so a loop has another executor for as long as a RaftReplica runs in it.
+
+A thread cannot be cancelled. So a caller that is cancelled leaves its work running, unless it uses `to_the_end()`.
+"""
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import threading
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop, Future
+    from concurrent.futures import Executor
+
+_T = TypeVar("_T")
+# Threads start on demand, and a replica has only a few jobs at a time, so no job waits for another one.
+_THREADS_MAX: Final = 1024
+_executors: weakref.WeakValueDictionary[AbstractEventLoop, Executor] = weakref.WeakValueDictionary()
+
+
+def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
+              loop: AbstractEventLoop | None = None) -> Future[_T]:
+    """Start the function in a thread, with the caller's context variables. `loop` defaults to the running one."""
+    import asyncio
+
+    loop = loop or asyncio.get_running_loop()
+    return loop.run_in_executor(executor or _executors.get(loop), contextvars.copy_context().run, _call, function,
+                                arguments)
+
+
+async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
+    """Like `in_thread()`, but a cancellation takes effect only once the function has ended."""
+    import asyncio
+
+    running = in_thread(function, *arguments, executor=executor)
+    try:
+        return await asyncio.shield(running)
+    except asyncio.CancelledError:
+        while not running.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([running])
+        raise
+
+
+def in_daemon_thread(loop: AbstractEventLoop, work: Callable[[], None], then: Callable[[], None]) -> None:
+    """Run `work` in a new thread, and then `then` on the event loop.
+
+    The work must not raise. It may wait for other machines, as Kerberos does, since the program's exit ignores it.
+    """
+    def run() -> None:
+        work()
+        with contextlib.suppress(RuntimeError):     # The loop was closed meanwhile.
+            loop.call_soon_threadsafe(then)
+
+    threading.Thread(target=run, name="kudu-storage-aside", daemon=True).start()
+
+
+def reserve_executor(loop: AbstractEventLoop) -> object:
+    """Give `in_thread()` an executor of its own in this loop. Its threads end once no caller holds the result."""
+    from concurrent.futures import ThreadPoolExecutor
+
+    return _executors.setdefault(loop, ThreadPoolExecutor(_THREADS_MAX, "raft"))
+
+
+def _call(function: Callable[..., _T], arguments: tuple[Any, ...]) -> _T:
+    try:
+        return function(*arguments)
+    except StopIteration as error:      # A future refuses this exception, and would never be done.
+        raise RuntimeError(f"{function.__name__}() raised StopIteration") from error

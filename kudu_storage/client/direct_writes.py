@@ -1,0 +1,40 @@
+"""One request of row operations that the synchronous client writes and waits for."""
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.refused_rows import conditions_of
+
+if TYPE_CHECKING:
+    from kudu_storage.client.cluster.attempts import Attempt
+    from kudu_storage.client.cluster.tables import TableInfo
+    from kudu_storage.client.cluster.writer import SentWrite, Writer, Written
+    from kudu_storage.rpc.connection import Reply
+    from kudu_storage.table.row_writes import Operations
+
+
+class DirectWrite:
+    """Implements DirectCall."""
+
+    def __init__(self, writer: Writer, table: TableInfo, operations: Operations, timeout_s: float) -> None:
+        self._writer, self._table, self._timeout_s = writer, table, timeout_s
+        self._batch, self._conditions = operations.batch, conditions_of(operations)
+        self._sent: SentWrite | None = None
+
+    def send(self) -> Attempt | None:
+        self._sent = self._writer.send(self._table, self._batch, self._timeout_s, self._conditions)
+        return None if self._sent is None else self._sent.attempt
+
+    def result_of(self, reply: Reply) -> Written | None:
+        assert self._sent is not None
+        return self._writer.outcome_of(self._sent, reply)
+
+    async def run(self) -> Written:
+        if self._sent is None:
+            return await self._writer.write(self._table, self._batch, Deadline(self._timeout_s), self._conditions)
+        return await self._writer.adopt(self._sent, Deadline(self._timeout_s, self._sent.sent_at))
+
+    def close(self) -> None:
+        if self._sent is not None:
+            self._writer.release(self._sent)

@@ -1,0 +1,181 @@
+"""The methods that every table and scanner for asyncio derives from a few of its own, as methods.py has them. Pure."""
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import Any, Protocol, Self, TypeVar
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.common.arguments import seconds
+from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.atomic_batch import AsyncAtomicBatch
+from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, Scans, arrow_operation, checked_report, summary
+from kudu_storage.table.operations import WriteOperation
+from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.predicates import Predicates
+from kudu_storage.table.protocols import AsyncScannerProtocol
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writer import RowWriter
+from kudu_storage.table.row_writes import RowWrites
+
+_Batch = TypeVar("_Batch", covariant=True)
+_Made = TypeVar("_Made")
+_Scanner = TypeVar("_Scanner", bound=AsyncScannerProtocol)
+
+
+class AsyncBatches(Protocol[_Batch]):
+    """One pass over a scan. A cancellation loses no batch: the next call gets it."""
+
+    def __aiter__(self) -> Self: ...
+    async def __anext__(self) -> _Batch: ...
+    async def aclose(self) -> None: ...
+
+
+class AsyncScanReads:
+    """The methods that read a scanner's rows. Each loop, and each of these methods, is a scan of its own."""
+
+    @property
+    def schema(self) -> Schema:
+        raise NotImplementedError
+
+    def _batches(self, made_of: Callable[[ColumnBlock], _Made]) -> AsyncBatches[_Made]:
+        raise NotImplementedError
+
+    def blocks(self) -> AsyncIterator[ColumnBlock]:
+        """Iterate over the rows as column blocks. Leaving the loop early closes the scan."""
+        return self._batches(lambda block: block)
+
+    def xbatches(self) -> AsyncIterator[list[tuple[Any, ...]]]:
+        """Iterate over the rows in batches, each a list of tuples."""
+        return self._batches(ColumnBlock.to_tuples)
+
+    def __aiter__(self) -> AsyncIterator[ScanResult]:
+        return self._batches(lambda block: ScanResult(block.schema, [block]))
+
+    async def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+        blocks = [block async for block in self.blocks()]
+        return ScanResult(blocks[0].schema if blocks else self.schema, blocks)
+
+    async def read_all_tuples(self) -> list[tuple[Any, ...]]:
+        """Return all rows as a list of tuples."""
+        return [row async for batch in self.xbatches() for row in batch]
+
+    to_tuples = read_all_tuples
+    """Another name of `read_all_tuples()`."""
+
+    async def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+        return [row async for batch in self for row in batch.to_dicts()]
+
+    async def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
+        return polars_frame(await self.to_arrow())
+
+    async def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
+                        dtype_backend: DtypeBackend | None = None) -> Any:
+        """Return all rows as a pandas.DataFrame, as a blocking scanner does."""
+        return pandas_frame(await self.to_arrow(), dtype_backend, index, coerce_float)
+
+
+class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
+    """Each call queues its row at once, so rows are written in the order of the calls, and share requests."""
+
+    def _row_writer(self) -> RowWriter:
+        raise NotImplementedError
+
+    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+        return self._row_writer().write(operation, None if timeout is None else seconds(timeout))
+
+    def atomic_batch(self, *, timeout: float | None = None) -> AsyncAtomicBatch:
+        """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
+        return AsyncAtomicBatch(self, lambda operations: self._row_writer().write_alone(operations, seconds(timeout)))
+
+
+class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
+    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names."""
+
+    async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
+        raise NotImplementedError
+
+    async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+        raise NotImplementedError
+
+    def _scan_keys(self, change: RowChange, timeout: float | None) -> AsyncBatches[ColumnBlock]:
+        raise NotImplementedError
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    async def get(self, key: Any, *, at: At = None, timeout: float | None = None) -> Row | None:
+        """Return the row with this primary key, or None."""
+        return (await self._get_many([key], at, timeout))[0]
+
+    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float | None = None) -> list[Row | None]:
+        """Return a row or None for each key, in the order given."""
+        return await self._get_many(keys, at, timeout)
+
+    async def contains(self, key: Any, *, at: At = None, timeout: float | None = None) -> bool:
+        """Return whether a row with this primary key exists."""
+        return await self.get(key, at=at, timeout=timeout) is not None
+
+    async def count(self, at: At = None) -> int:
+        """Return the number of rows, now or at an earlier time."""
+        return await (self.scanner() if at is None else self.scanner().set_snapshot(hybrid_time_of(at))).count()
+
+    async def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+        return await self.scanner().to_arrow()
+
+    async def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+        return await self.scanner().to_dicts()
+
+    async def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+        return await self.scanner().to_polars()
+
+    async def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
+        return await self.scanner().to_pandas()
+
+    # -- writing -------------------------------------------------------------------------------------------------------
+    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
+                          timeout: float | None = None, error_limit: int = ERROR_LIMIT,
+                          **former_names: str) -> WriteReport:
+        """Apply one operation for each row of a data frame or Arrow stream."""
+        op = arrow_operation(op, on_error, former_names)
+        return checked_report(await self._write_arrow(data, op, timeout, error_limit), on_error)
+
+    async def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                           error_limit: int = ERROR_LIMIT) -> Any:
+        """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
+        return summary(await self.apply_arrow(data, "insert", on_error=on_error, timeout=timeout,
+                                              error_limit=error_limit), on_error)
+
+    async def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                           error_limit: int = ERROR_LIMIT) -> Any:
+        """Upsert rows. Otherwise like `insert_arrow()`."""
+        return summary(await self.apply_arrow(data, "upsert", on_error=on_error, timeout=timeout,
+                                              error_limit=error_limit), on_error)
+
+    async def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                           error_limit: int = ERROR_LIMIT) -> Any:
+        """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
+        return summary(await self.apply_arrow(data, "delete", on_error=on_error, timeout=timeout,
+                                              error_limit=error_limit), on_error)
+
+    async def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
+        return await self._change(RowChange.deleting(self._write_schema, where), timeout)
+
+    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
+        return await self._change(RowChange.updating(self._write_schema, where, values), timeout)
+
+    async def _change(self, change: RowChange, timeout: float | None) -> int:
+        async with contextlib.aclosing(self._scan_keys(change, timeout)) as keys:
+            with change.running():
+                async for block in keys:
+                    change.add(await self._write_arrow(change.frame([block]), change.kind, timeout, ERROR_LIMIT))
+        return change.row_count

@@ -1,0 +1,213 @@
+"""The methods that every blocking table derives from a few of its own. Pure.
+
+Their defaults are those of an embedded tablet. A cluster's table changes two of them with `with_defaults()`.
+"""
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import FunctionType
+from typing import Any, Final, Generic, Literal, Protocol, Self, TypeVar
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.errors import InvalidArgument, RowErrors
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.atomic_batch import AtomicBatch
+from kudu_storage.table.operations import WriteOperation
+from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.predicates import Predicates
+from kudu_storage.table.result import ScanResult
+from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writes import Operations, Outcomes, RowWrites
+
+At = int | datetime.datetime | None
+OnError = Literal["raise", "collect"]
+ERROR_LIMIT: Final = 1000
+_Class = TypeVar("_Class", bound=type)
+
+
+class _Configurable(Protocol):
+    def add_predicate(self, predicate: Predicates, /) -> Self: ...
+    def set_projected_column_names(self, names: Sequence[str], /) -> Self: ...
+    def set_limit(self, limit: int, /) -> Self: ...
+
+
+class _Readable(_Configurable, Protocol):
+    def to_arrow(self) -> ScanResult: ...
+    def to_dicts(self) -> list[dict[str, Any]]: ...
+    def to_polars(self) -> Any: ...
+    def to_pandas(self) -> Any: ...
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object: ...
+
+
+class _KeyScan(Protocol):
+    def blocks(self) -> Iterable[ColumnBlock]: ...
+    def __enter__(self) -> _KeyScan: ...
+    def __exit__(self, *exception: Any) -> None: ...
+
+
+_AnyScanner = TypeVar("_AnyScanner", bound=_Configurable)
+_Scanner = TypeVar("_Scanner", bound=_Readable)
+
+
+class Scans(Generic[_AnyScanner]):
+    """A table that has `scanner()`, for blocking code or for asyncio."""
+
+    def scanner(self) -> _AnyScanner:
+        raise NotImplementedError
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> _AnyScanner:
+        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
+        scanner = self.scanner()
+        if where is not None:
+            scanner.add_predicate(where)
+        if columns is not None:
+            scanner.set_projected_column_names(columns)
+        return scanner if limit is None else scanner.set_limit(limit)
+
+
+class TableReads(Scans[_Scanner]):
+    """The methods that read a whole table."""
+
+    def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+        return self.scanner().to_arrow()
+
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+        return self.scanner().to_dicts()
+
+    def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+        return self.scanner().to_polars()
+
+    def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
+        return self.scanner().to_pandas()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self.scanner().__arrow_c_stream__(requested_schema)
+
+
+class TableWrites(RowWrites[None, dict[str, Any]]):
+    """The methods that write rows, frames and changes by predicate."""
+
+    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+        """Write one request. The outcome of an atomic one is the error of its first failure, at position 0."""
+        raise NotImplementedError
+
+    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+        raise NotImplementedError
+
+    def _scan_keys(self, change: RowChange, timeout: float | None) -> _KeyScan:
+        raise NotImplementedError
+
+    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+        operations = Operations(self._new_batch(operation.schema))
+        operations.add(operation)
+        return self._write_alone(operations, timeout)
+
+    def _write_alone(self, operations: Operations, timeout: float | None) -> Any:
+        if isinstance(outcome := self._write_operations(operations, timeout).get(0), Exception):
+            raise outcome
+        return outcome
+
+    def atomic_batch(self, *, timeout: float | None = None) -> AtomicBatch:
+        """Return a batch for a `with` block, whose operations on one tablet are applied together or not at all."""
+        return AtomicBatch(self, lambda operations: self._write_alone(operations, timeout))
+
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise", timeout: float | None = None,
+                    error_limit: int = ERROR_LIMIT, **former_names: str) -> WriteReport:
+        """Apply one operation for each row of a data frame or Arrow stream. They are durable and readable on return.
+
+        Args:
+            data: Any object with `__arrow_c_stream__`, such as a table or frame of pyarrow, polars, pandas or DuckDB.
+            op: "insert", "upsert", "update" or "delete", optionally with the suffix "_ignore".
+            on_error: "raise" raises RowErrors if rows were rejected, and "collect" returns their errors in the report.
+                A tablet raises by default, and a cluster's table collects.
+            timeout: Seconds to wait for each batch. By default a tablet has no limit, and a cluster's table has 30.
+            error_limit: The number of row errors to keep.
+            **former_names: `kind` is another name of `op`.
+
+        Raises:
+            InvalidArgument: The columns or a value do not fit. Earlier rows are written, and the error says how many.
+            RowErrors: Some rows were rejected. All others were applied.
+            KuduStorageError: The write has failed, as a session's flush can. The error says how many rows are written.
+        """
+        op = arrow_operation(op, on_error, former_names)
+        return checked_report(self._write_arrow(data, op, timeout, error_limit), on_error)
+
+    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Any:
+        """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
+        return summary(self.apply_arrow(data, "insert", on_error=on_error, timeout=timeout, error_limit=error_limit),
+                       on_error)
+
+    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Any:
+        """Upsert rows. Otherwise like `insert_arrow()`."""
+        return summary(self.apply_arrow(data, "upsert", on_error=on_error, timeout=timeout, error_limit=error_limit),
+                       on_error)
+
+    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Any:
+        """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
+        return summary(self.apply_arrow(data, "delete", on_error=on_error, timeout=timeout, error_limit=error_limit),
+                       on_error)
+
+    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
+
+        Args:
+            where: A predicate, several joined by `&`, or a list of them that is not empty.
+            timeout: As for `apply_arrow()`.
+
+        Raises:
+            InvalidArgument: An argument does not fit the table. No row was changed.
+            KuduStorageError: The scan or a write has failed. Some rows may be changed, and the call can be repeated.
+        """
+        return self._change(lambda schema: RowChange.deleting(schema, where), timeout)
+
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
+        return self._change(lambda schema: RowChange.updating(schema, where, values), timeout)
+
+    def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+        change = change_of(self._write_schema)
+        with self._scan_keys(change, timeout) as scanner, change.running():
+            return change.add(self._write_arrow(change.frame(scanner.blocks()), change.kind, timeout, ERROR_LIMIT))
+
+
+def arrow_operation(op: str, on_error: OnError, former_names: dict[str, str]) -> str:
+    """Check the arguments of `apply_arrow()`, and return its operation."""
+    if on_error not in ("raise", "collect"):
+        raise InvalidArgument(f"unknown on_error mode {on_error!r}", advice='"raise" or "collect"')
+    if unexpected := former_names.keys() - ({"kind"} if op == "upsert" else set()):
+        raise TypeError(f"apply_arrow() got an unexpected keyword argument {min(unexpected)!r}")
+    return former_names.get("kind", op)
+
+
+def checked_report(report: WriteReport, on_error: OnError) -> WriteReport:
+    if report.refused and on_error == "raise":
+        raise RowErrors(report.errors, report.refused)
+    return report
+
+
+def summary(report: WriteReport, on_error: OnError) -> int | WriteReport:
+    return report.rows if on_error == "raise" else report
+
+
+def with_defaults(*bases: type, **defaults: object) -> Callable[[_Class], _Class]:
+    """Return a class decorator that changes the defaults of keyword arguments in the methods inherited from `bases`."""
+    def decorate(cls: _Class) -> _Class:
+        for name, method in [member for base in bases for member in vars(base).items()]:
+            given = getattr(method, "__kwdefaults__", None) or {}
+            if given.keys() & defaults.keys() and getattr(cls, name) is method:
+                own = FunctionType(method.__code__, method.__globals__, name, method.__defaults__, method.__closure__)
+                own.__kwdefaults__ = {argument: defaults.get(argument, value) for argument, value in given.items()}
+                own.__annotations__ = method.__annotations__
+                setattr(cls, name, own)
+        return cls
+
+    return decorate

@@ -1,0 +1,185 @@
+"""Writes of single rows, as all tables have them. Pure."""
+from __future__ import annotations
+
+from collections.abc import Mapping, Sized
+from typing import Any, Generic, TypeVar
+
+from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
+from kudu_storage.table.operations import Record, WriteOperation
+
+_Operation = TypeVar("_Operation")
+_Done = TypeVar("_Done")
+_Sums = TypeVar("_Sums")
+# By position: the error of each operation that has failed, and the sums of each increment.
+Outcomes = dict[int, KuduStorageError | dict[str, Any]]
+
+
+class Operations:
+    """The operations of one write request, which were created with one schema."""
+
+    __slots__ = ("batch", "conditions", "is_atomic", "members")
+
+    def __init__(self, batch: RowBatch, *, is_atomic: bool = False) -> None:
+        self.batch, self.is_atomic = batch, is_atomic
+        self.members: list[WriteOperation] = []
+        self.conditions: dict[int, Condition] = {}      # by position
+
+    def add(self, operation: WriteOperation) -> None:
+        """Raises InvalidArgument if a value does not fit, in which case nothing is added."""
+        self.batch.add(operation.kind, operation.values)
+        if operation._condition is not None:
+            self.conditions[len(self.members)] = operation._condition
+        self.members.append(operation)
+
+    @property
+    def kinds(self) -> list[int]:
+        return [operation.kind for operation in self.members]
+
+
+class NewOperations(Generic[_Operation]):
+    """The methods that create operations for a session."""
+
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> _Operation:
+        raise NotImplementedError
+
+    def new_insert(self, record: Record = None) -> _Operation:
+        """Return an INSERT operation for a session's `apply()`. It fails if the key exists.
+
+        Args:
+            record: The row's values, as a dict or in column order. They can also be set with `op["name"] = value`.
+        """
+        return self._new_operation(RowOp.INSERT, record)
+
+    def new_insert_ignore(self, record: Record = None) -> _Operation:
+        """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
+        return self._new_operation(RowOp.INSERT_IGNORE, record)
+
+    def new_upsert(self, record: Record = None) -> _Operation:
+        """Return an UPSERT operation, which inserts the row or updates the existing one."""
+        return self._new_operation(RowOp.UPSERT, record)
+
+    def new_upsert_ignore(self, record: Record = None) -> _Operation:
+        """Return an UPSERT_IGNORE operation: an upsert that leaves immutable columns of an existing row unchanged."""
+        return self._new_operation(RowOp.UPSERT_IGNORE, record)
+
+    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> _Operation:
+        """Return an UPDATE operation, which fails if the key does not exist.
+
+        Args:
+            record: The row's key and its new values.
+            expect: Values by column name. Unless the stored row has them, the operation fails, and its error has the
+                row's values as `current`.
+        """
+        return self._new_operation(RowOp.UPDATE, record, expect)
+
+    def new_update_ignore(self, record: Record = None) -> _Operation:
+        """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
+        return self._new_operation(RowOp.UPDATE_IGNORE, record)
+
+    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> _Operation:
+        """Return a DELETE operation, which fails if the key does not exist. `expect` is as for `new_update()`."""
+        return self._new_operation(RowOp.DELETE, record, expect)
+
+    def new_delete_ignore(self, record: Record = None) -> _Operation:
+        """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
+        return self._new_operation(RowOp.DELETE_IGNORE, record)
+
+
+class RowEncoding:
+    """How a table checks and encodes single rows. None of it waits."""
+
+    @property
+    def _write_schema(self) -> Schema:
+        raise NotImplementedError
+
+    def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
+                           ) -> WriteOperation:
+        raise NotImplementedError
+
+    def _new_batch(self, schema: Schema) -> RowBatch:
+        raise NotImplementedError
+
+
+class RowWrites(RowEncoding, Generic[_Done, _Sums]):
+    """The methods that write one row. Those of a blocking table wait, and those for asyncio return an awaitable."""
+
+    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+        raise NotImplementedError
+
+    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: float | None) -> _Done:
+        done: _Done = self._write_row(self._checked_operation(kind, record, expect), timeout)
+        return done
+
+    def insert(self, record: Record, *, timeout: float | None = None) -> _Done:
+        """Insert one row. When the write has completed, the row is durable and readable.
+
+        Args:
+            record: The row's values, as a dict or in column order.
+            timeout: Seconds to wait for the write. By default a tablet has no limit, and a cluster's table has 30.
+
+        Raises:
+            RowExists: The key exists.
+            TimeoutError: The write may still be applied, but only once.
+        """
+        return self._write(RowOp.INSERT, record, None, timeout)
+
+    def upsert(self, record: Record, *, timeout: float | None = None) -> _Done:
+        """Insert one row, or update it if the key exists. Otherwise like `insert()`."""
+        return self._write(RowOp.UPSERT, record, None, timeout)
+
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: float | None = None) -> _Done:
+        """Set the given columns of the row that has the record's key. Otherwise like `insert()`.
+
+        Raises:
+            RowNotFound: The key does not exist.
+            ConditionFailed: The row lacks the values that `expect` gives by column name.
+        """
+        return self._write(RowOp.UPDATE, record, expect, timeout)
+
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: float | None = None) -> _Done:
+        """Delete one row, given its key as for `get()`. Otherwise like `update()`."""
+        return self._write(RowOp.DELETE, key_as_record(record), expect, timeout)
+
+    def insert_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+        """Insert one row unless its key exists."""
+        return self._write(RowOp.INSERT_IGNORE, record, None, timeout)
+
+    def upsert_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+        """Upsert one row, but leave the immutable columns of an existing row unchanged."""
+        return self._write(RowOp.UPSERT_IGNORE, record, None, timeout)
+
+    def update_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+        """Update one row if its key exists."""
+        return self._write(RowOp.UPDATE_IGNORE, record, None, timeout)
+
+    def delete_ignore(self, record: Any, *, timeout: float | None = None) -> _Done:
+        """Delete one row if its key exists."""
+        return self._write(RowOp.DELETE_IGNORE, key_as_record(record), None, timeout)
+
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> _Sums:
+        """Atomically add to columns of one row. The result has their new values by name. NULL counts as 0.
+
+        Args:
+            key: The primary key, as for `get()`.
+            amounts: What to add to integer, decimal or floating-point columns, by name. An amount may be negative.
+            timeout: As for `insert()`.
+
+        Raises:
+            InvalidArgument: The key or an amount does not fit the table.
+            RowNotFound: The key does not exist.
+            RowInvalid: A sum does not fit its column. The row was not changed.
+        """
+        operation = self._checked_operation(RowOp.UPDATE, increment_record(self._write_schema, key, amounts))
+        operation._condition = INCREMENT
+        sums: _Sums = self._write_row(operation, timeout)
+        return sums
+
+
+def key_as_record(key: Any) -> Any:
+    """Return the bare value of a single key column as a record, and any other form of a key as it is."""
+    is_value = isinstance(key, str | bytes | bytearray) or not (key is None or isinstance(key, Sized))
+    return (key,) if is_value else key
