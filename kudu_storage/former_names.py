@@ -20,13 +20,15 @@ def _moved(source: str, target: str, names: str) -> dict[str, str]:
     return {f"{source}.{name}": f"{target}.{name}" for name in names.split()}
 
 
-# Former name -> current name. A package's entry covers its modules, unless they have their own.
+# Former name -> current name. A package's entry covers its modules, unless they have their own. Of two former names
+# of one module, the last one names its logger.
 CURRENT_NAMES: Final = {
     **_moved("consensus", "kudu_servers", "local master pages security tablet_copy tablet_manager tserver"),
     "consensus.server": "kudu_servers.base",
     "consensus.server._event_loop": "kudu_storage.rpc.core.loop_base",
     "consensus.server.base": "kudu_servers.base.server",
     "consensus.tablet": "kudu_servers.tablet_replica",
+    "consensus.tablet.apply_pool": "kudu_storage.background.loop_pool",
     "consensus.local.command": "kudu_servers.commands.local_cluster",
     "consensus.master.command": "kudu_servers.commands.master",
     "consensus.master.rebuild_command": "kudu_servers.commands.unsafe_rebuild",
@@ -47,15 +49,23 @@ CURRENT_NAMES: Final = {
     "kudu_storage.common.schema_rules": "kudu_storage.schema.rules",
     **_moved("kudu_storage.common", "kudu_storage.process",
              "extras own_process process_end shadowing tracebacks weak_members"),
-    "kudu_storage.backup.remote": "kudu_storage.object_stores.paths",
+    "kudu_storage.common.process_lock": "kudu_storage.process.forks",
+    "kudu_storage.backup.remote": "kudu_storage.fs.object_stores.paths",
+    "kudu_storage.bootstrap": "kudu_storage.replay",
+    "kudu_storage.cfile": "kudu_storage.tablet.cfile",
     "kudu_storage.changes.stream": "kudu_storage.changes.iterator",
     "kudu_storage.client.administration": "kudu_storage.admin",
     "kudu_storage.client.event_loop": "kudu_storage.rpc.event_loop",
-    "kudu_storage.copies": "kudu_storage.tablet_copy_files",
-    "kudu_storage.embedded": "kudu_storage.embedded_tablet",
-    "kudu_storage.lifecycle": "kudu_storage.tablet_lifecycle",
+    "kudu_storage.client.frame_schema": "kudu_storage.table.schemas",
+    "kudu_storage.embedded_tablet": "kudu_storage.embedded",
+    "kudu_storage.shared": "kudu_storage.embedded.shared",
+    "kudu_storage.tablet_copy_files": "kudu_storage.local_replica.copy",
+    "kudu_storage.copies": "kudu_storage.local_replica.copy",
+    "kudu_storage.tablet_lifecycle": "kudu_storage.local_replica.lifecycle",
+    "kudu_storage.lifecycle": "kudu_storage.local_replica.lifecycle",
+    "kudu_storage.tablet_replica_files": "kudu_storage.local_replica.replicated",
+    "kudu_storage.replicated": "kudu_storage.local_replica.replicated",
     "kudu_storage.rebalancing": "kudu_storage.admin.rebalancing",
-    "kudu_storage.replicated": "kudu_storage.tablet_replica_files",
     "kudu_storage.tablet.output": "kudu_storage.cli.row_output",
     "kudu_storage.tablet.replayed": "kudu_storage.replay.replayed_tablet",
     "kudu_storage.tablet.row_differences": "kudu_storage.replay.row_differences",

@@ -30,6 +30,8 @@ SLOW_DISK_S = 1.0
 
 Applicable = namedtuple("Applicable", "operations runs", module=__name__)
 Pending = namedtuple("Pending", "batch first token", module=__name__)
+cdef enum:
+    TOKEN = 2       # Its position in a Pending is faster than its name.
 cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own constructor is Python code
 cdef object ALL = 1 << 62
 
@@ -130,10 +132,10 @@ cdef class ReplicaLogBase:
         elif len(self._pending) > 1:
             # The first append's completion checks the rest, but the log's threads must know that a caller is waiting.
             self._writer.hurry()
-        elif pending[2] is None:
+        elif pending[TOKEN] is None:
             _settle_soon(self)
         else:
-            _arm(self, pending[2])
+            _arm(self, pending[TOKEN])
 
     def _on_event(self):
         cdef uint64_t count
@@ -223,8 +225,8 @@ cdef int _settle(ReplicaLogBase tail) except -1:
     if not pending:                     # also if the report re-entered this function, which then reported the failure
         return 0
     if failure is None:
-        if not tail.is_settling and pending[0][2] is not None:
-            _arm(tail, pending[0][2])
+        if not tail.is_settling and pending[0][TOKEN] is not None:
+            _arm(tail, pending[0][TOKEN])
     elif isinstance(failure, NoSpace):
         tail._cut_pending()
     else:

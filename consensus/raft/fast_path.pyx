@@ -31,6 +31,17 @@ cdef int DECLARED_MAX = _DECLARED_MAX
 assert DECLARED_MAX <= QUEUE_MAX
 
 
+# The columns of the queues' rows.
+cdef enum:
+    SENT_SEQ, SENT_FIRST, SENT_LAST, SENT_BYTES     # `in_flight`
+cdef enum:
+    UNSYNCED_BATCH, UNSYNCED_LAST                   # `unsynced`
+cdef enum:
+    TIME_INDEX, TIME_STAMP                          # `times`
+cdef enum:
+    WAITING_INDEX, WAITING_SEQ                      # `waiting`
+
+
 # -- queues ------------------------------------------------------------------------------------------------------------
 cdef inline int64_t* _row(Queue* queue, int at) noexcept:
     return queue.rows[(queue.begin + at) & (QUEUE_MAX - 1)]
@@ -159,7 +170,7 @@ cdef class FastPath:
             return False
         self.now_us = now_us
         row = _push(&p.in_flight, seq, p.next_index)
-        row[2], row[3] = last, size_bytes
+        row[SENT_LAST], row[SENT_BYTES] = last, size_bytes
         p.filling_seq = 0
         p.next_index = last + 1
         p.in_flight_bytes += size_bytes
@@ -177,9 +188,9 @@ cdef class FastPath:
         if not self.first_index <= agreed_index < p.next_index or self.next_heartbeat_us > now_us + self.heartbeat_us:
             return False
         match_index = max(p.match_index, agreed_index)
-        while arrived < p.in_flight.count and _row(&p.in_flight, arrived)[2] <= match_index:
+        while arrived < p.in_flight.count and _row(&p.in_flight, arrived)[SENT_LAST] <= match_index:
             arrived += 1
-        if arrived < p.in_flight.count and _row(&p.in_flight, arrived)[0] == seq:
+        if arrived < p.in_flight.count and _row(&p.in_flight, arrived)[SENT_SEQ] == seq:
             return False        # the peer accepted only part of the request
         self.now_us = p.contact_us = p.running_us = now_us
         p.heard_seq, p.acked_seq = max(p.heard_seq, seq), max(p.acked_seq, seq)
@@ -243,15 +254,15 @@ cdef class FastPath:
         if not _takes(self, self.leads):
             return False
         self.now_us = now_us
-        while self.unsynced.count and _row(&self.unsynced, 0)[0] <= batch:
-            last = _pop(&self.unsynced)[1]
+        while self.unsynced.count and _row(&self.unsynced, 0)[UNSYNCED_BATCH] <= batch:
+            last = _pop(&self.unsynced)[UNSYNCED_LAST]
             self.durable_index = max(self.durable_index, last)
         if self.durable_index > before and self.leads:
             _advance_commit(self)
         elif self.durable_index > before:
             _follow_commit(self)
-            while self.waiting.count and _row(&self.waiting, 0)[0] <= self.durable_index:
-                _reply(self, _pop(&self.waiting)[1], self.calls.pop(0))
+            while self.waiting.count and _row(&self.waiting, 0)[WAITING_INDEX] <= self.durable_index:
+                _reply(self, _pop(&self.waiting)[WAITING_SEQ], self.calls.pop(0))
         return _end_step(self)
 
     # -- effects -------------------------------------------------------------------------------------------------------
@@ -386,10 +397,10 @@ cdef void _declare_safe_time(FastPath s) noexcept:
     for i in range(s.peer_count):
         floors[i] = s.floor if s.now_us < s.peers[i].withholds_until_us else s.peers[i].time_floor
     bound = min(_majority_value(s, s.floor, floors), s.floor)
-    while s.times.count and _row(&s.times, 0)[0] <= s.commit_index:
+    while s.times.count and _row(&s.times, 0)[TIME_INDEX] <= s.commit_index:
         _pop(&s.times)
     if s.times.count:
-        bound = min(bound, <uint64_t> _row(&s.times, 0)[1] - 1)
+        bound = min(bound, <uint64_t> _row(&s.times, 0)[TIME_STAMP] - 1)
     if bound > s.safe:
         s.safe = bound
         _emit(s, SAFE_TIME, 0).safe_time = bound
@@ -397,7 +408,8 @@ cdef void _declare_safe_time(FastPath s) noexcept:
 
 # -- following ---------------------------------------------------------------------------------------------------------
 cdef void _declare(Queue* declared, int64_t commit_index, uint64_t timestamp) noexcept:
-    if declared.count and (declared.count == DECLARED_MAX or _row(declared, declared.count - 1)[0] == commit_index):
+    if declared.count and (declared.count == DECLARED_MAX
+                           or _row(declared, declared.count - 1)[TIME_INDEX] == commit_index):
         declared.count -= 1
     _push(declared, commit_index, <int64_t> timestamp)
 
@@ -408,8 +420,8 @@ cdef void _follow_commit(FastPath s) noexcept:
     if index > s.commit_index:
         s.commit_index = index
         _emit(s, COMMIT_UP_TO, index)
-    while s.times.count and s.commit_index >= _row(&s.times, 0)[0]:
-        declared = <uint64_t> _pop(&s.times)[1]
+    while s.times.count and s.commit_index >= _row(&s.times, 0)[TIME_INDEX]:
+        declared = <uint64_t> _pop(&s.times)[TIME_STAMP]
         s.safe = max(s.safe, declared)
     if s.safe > before:
         _emit(s, SAFE_TIME, 0).safe_time = s.safe
@@ -505,7 +517,7 @@ cdef int _store_follower(FastPath path, s) except -1:
     s.waiting.clear()
     for at in range(path.waiting.count):
         row = _row(&path.waiting, at)
-        s.waiting.append((row[0], path.term, row[1], path.calls[at]))
+        s.waiting.append((row[WAITING_INDEX], path.term, row[WAITING_SEQ], path.calls[at]))
     return 0
 
 

@@ -34,6 +34,9 @@ THIS_CALLBACK = object()
 cdef bytes PREFIX = REQUEST_PREFIX
 cdef Py_ssize_t HEADER_BYTES = REQUEST_HEADER.size
 
+cdef enum:
+    TERM, FIRST, LAST       # the first fields of a run of operations
+
 
 cpdef bint is_request(bytes payload) noexcept:
     return payload is not None and PyBytes_GET_SIZE(payload) >= HEADER_BYTES \
@@ -183,18 +186,18 @@ cdef class ApplierBase:
         cdef int64_t first = self.applied + 1, last = self.applied + len(results)
         cdef Py_ssize_t at = 0, count, total_count = len(self._batches[0].operations)
         if len(results) < total_count:
-            runs = [(run[0], max(run[1], first), min(run[2], last), *run[3:])
-                    for run in runs if run[2] >= first and run[1] <= last]
+            runs = [(run[TERM], max(run[FIRST], first), min(run[LAST], last), *run[LAST + 1:])
+                    for run in runs if run[LAST] >= first and run[FIRST] <= last]
         if last > self.commits_until:
-            self._log.append_commits([run for run in runs if <int64_t> run[2] > self.commits_until])
+            self._log.append_commits([run for run in runs if <int64_t> run[LAST] > self.commits_until])
         self.applied = last
         self._delivered_count += len(results)
         if self._delivered_count == total_count:
             del self._batches[0]
             self._delivered_count = 0
         for run in runs:
-            count = <int64_t> run[2] - <int64_t> run[1] + 1
-            self._on_applied(run[0], run[1], results if len(runs) == 1 else results[at:at + count])
+            count = <int64_t> run[LAST] - <int64_t> run[FIRST] + 1
+            self._on_applied(run[TERM], run[FIRST], results if len(runs) == 1 else results[at:at + count])
             at += count
         if last >= self.watched_index:
             self.watched_index = INT64_MAX

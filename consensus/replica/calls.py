@@ -139,11 +139,10 @@ class ReplicaCalls(ReplicaBase):
             NotLeader: This replica is not the leader.
             Timeout: The barrier was not reached in time. Nothing was changed.
         """
+        if on_follower:
+            return await self._read_anywhere(timeout, "no leader confirmed the read", self._agreed)
         deadline_s = _deadline_of(timeout)
-        index = await (self._barrier_within(timeout, "no leader confirmed the read") if on_follower
-                       else self._read_index(timeout))
-        await self._agreed(index, deadline_s)
-        return index
+        return await self._agreed(await self._read_index(timeout), deadline_s)
 
     async def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
         """Return the result of the state machine's `query()`, as a linearizable read on any member.
@@ -161,9 +160,7 @@ class ReplicaCalls(ReplicaBase):
         Raises:
             Timeout: The timeout expired. By default there is none.
         """
-        deadline_s = _deadline_of(timeout)
-        index = await self._barrier_within(timeout, "the replica did not catch up with a leader")
-        await self._agreed(index, deadline_s)
+        await self._read_anywhere(timeout, "the replica did not catch up with a leader", self._agreed)
 
     async def _barrier_anywhere(self) -> int:
         patience_s = self._timing.election_timeout_us / 1e6
@@ -190,28 +187,29 @@ class ReplicaCalls(ReplicaBase):
 
         The state is usually ahead of what the members have agreed on. So the query runs first, and its result waits.
         """
-        deadline_s = _deadline_of(timeout)
-        index = await self._barrier_within(timeout, "no leader confirmed the read")
-        self._require_running()
-        applier = self._applier
-        await applier.between_operations()
-        begun_s = self._loop.time()
-        try:
-            result = self.machine.query(payload)
-            if inspect.isawaitable(result):
-                result = await result
-        except Exception as error:
-            result = Failure(error)
-        kept, deadline_s = keep(result), deadline_s + self._loop.time() - begun_s
-        await applier.between_operations()      # A coroutine may have seen the operation that is being applied.
-        await self._agreed(applier.applied, deadline_s)
-        return index, kept
+        async def run(index: int, deadline_s: float) -> tuple[int, _T]:
+            self._require_running()
+            applier = self._applier
+            await applier.between_operations()
+            begun_s = self._loop.time()
+            try:
+                result = self.machine.query(payload)
+                if inspect.isawaitable(result):
+                    result = await result
+            except Exception as error:
+                result = Failure(error)
+            kept, deadline_s = keep(result), deadline_s + self._loop.time() - begun_s
+            await applier.between_operations()      # A coroutine may have seen the operation that is being applied.
+            await self._agreed(applier.applied, deadline_s)
+            return index, kept
 
-    async def _agreed(self, index: int, deadline_s: float) -> None:
-        """Wait until the members agree up to `index`, and no later operation in the state is in doubt."""
+        return await self._read_anywhere(timeout, "no leader confirmed the read", run)
+
+    async def _agreed(self, index: int, deadline_s: float) -> int:
+        """Return `index` once the members agree up to it, and no later operation in the state is in doubt."""
         applier = self._applier
         if self._comparison.agreed_index >= index and not applier.is_in_doubt:
-            return
+            return index
         try:
             async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
                 await self._comparison.agreement(index)
@@ -223,17 +221,24 @@ class ReplicaCalls(ReplicaBase):
         except ReplicaClosed:
             self._require_member()      # It knows the cause.
             raise
+        return index
 
-    async def _barrier_within(self, timeout: float | None, failure: str) -> int:
-        with contextlib.suppress(NotLeader):        # A leader's snapshot is being installed.
-            self._require_running()
-        try:
-            async with asyncio.timeout(seconds := seconds_of(timeout)):
-                return await self._barrier_anywhere()
-        except Timeout:
-            raise
-        except TimeoutError:
-            raise Timeout(f"{failure} within {seconds:g} s", maybe_applied=False) from None
+    async def _read_anywhere(self, timeout: float | None, failure: str, read: Callable[[int, float], Awaitable[_T]]
+                             ) -> _T:
+        """Call `read` with a read index and the deadline, and again if a leader's snapshot replaces the state."""
+        seconds, deadline_s = seconds_of(timeout), _deadline_of(timeout)
+        while True:
+            with contextlib.suppress(NotLeader):        # A leader's snapshot is being installed.
+                self._require_running()
+            try:
+                async with asyncio.timeout_at(None if deadline_s == math.inf else deadline_s):
+                    index = await self._barrier_anywhere()
+            except Timeout:
+                raise
+            except TimeoutError:
+                raise Timeout(f"{failure} within {seconds:g} s", maybe_applied=False) from None
+            with contextlib.suppress(NotLeader):
+                return await read(index, deadline_s)
 
     async def _until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition about the role or the leader, also while a leader's snapshot is being installed."""

@@ -64,9 +64,9 @@ cdef class RequestTable:
 
     def admit(self, request, uint64_t index):
         """Record the request at this log index. Returns its key if it must be applied, and otherwise its outcome."""
-        cdef tuple header = unpack_header(request)
-        cdef object client = header[1], sequence = header[2]
-        cdef uint64_t number = header[2], first_incomplete = header[3], known_index = header[4]
+        cdef uint64_t first_incomplete, known_index
+        _, client, sequence, first_incomplete, known_index = <tuple> unpack_header(request)
+        cdef uint64_t number = sequence
         cdef _Session session = self._sessions.get(client)
         if session is None:
             session = _Session(self._forgotten_index, first_incomplete)

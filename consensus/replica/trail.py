@@ -16,12 +16,13 @@ import asyncio
 import contextlib
 import logging
 import os
+import time
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from typing import Final
 
 from consensus.raft.effects import Role, RoleChanged
+from kudu_storage.common.times import utc_text
 from kudu_storage.errors import DiskError
 from kudu_storage.process.forks import PerProcess
 
@@ -48,7 +49,7 @@ class TrailFile:
         """Record an event. Call this from the loop's thread."""
         text = " ".join(text.split())[:LINE_CHARACTERS_MAX]
         _log.info("%s: %s", self._name, text)
-        now = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        now = utc_text(time.time(), "milliseconds")
         self._lines.append(f"{now}\t{text}\n")
         if self._writing is None:
             self._flush_lines()

@@ -22,6 +22,17 @@ cdef object OPEN = State.OPEN
 cdef Py_ssize_t JOINED_BYTES_MAX = COPY_BYTES_MAX
 cdef uint64_t TIMESTAMP_MAX = PEER_TIMESTAMP_MAX
 
+# Positions in tuples. The first two are the results of split_request() and update_head().
+cdef enum:
+    OTHER_FIELDS, ENTRIES, RUNS, LAST_TIMESTAMP
+cdef enum:
+    TABLET_ID, DESTINATION, CALLER, TERM, PRECEDING, COMMITTED_INDEX, ALL_REPLICATED_INDEX, SAFE_TIME, LAST_INDEX
+    TIME_FLOOR
+cdef enum:
+    RUN_TERM, RUN_FIRST, RUN_LAST, RUN_KIND, RUN_BYTES
+cdef enum:
+    REPLY_MESSAGE
+
 
 @cython.final
 cdef class IncomingCall:
@@ -64,8 +75,8 @@ cdef class UpdateHandler:
             parts = split_request(request.message)
         except BadFrame:
             return self.slow_path(request, None)
-        head = update_head(parts[0])
-        route = None if head is None else self.routes.get(head[0])
+        head = update_head(parts[OTHER_FIELDS])
+        route = None if head is None else self.routes.get(head[TABLET_ID])
         wire = None if route is None else route.fast_path_wire
         if wire is not None and wire.offer(route, request, head, parts):
             return LATER
@@ -88,14 +99,14 @@ cdef class FastPathWire:
             return False
         if sender is not self.leader_id:
             self.leader_id, self.leader_uuid = sender, self.names.wire(sender)
-        if <bytes> head[1] != self.uuid or <bytes> head[2] != self.leader_uuid:
+        if <bytes> head[DESTINATION] != self.uuid or <bytes> head[CALLER] != self.leader_uuid:
             return False
         call = IncomingCall.__new__(IncomingCall, request)
         call.route = route
         cdef set calls = route.calls
         cdef FastPathEntry driver = self.driver      # a replica that fails meanwhile clears the attribute
         calls.add(call)
-        if driver.take_update(sender, &update, parts[1], call):
+        if driver.take_update(sender, &update, parts[ENTRIES], call):
             return True
         calls.discard(call)
         return False
@@ -111,16 +122,17 @@ cdef class FastPathWire:
         cdef tuple way = self.connections.get(to)
         if way is None:
             way = self.connections[to] = self.connection_to(to)
-        if way[0] is None or way[0].state is not OPEN:
+        connection, names = way
+        if connection is None or connection.state is not OPEN:
             del self.connections[to]
             return False
-        message = make_update_head(way[1], term, (term, request.first - 1), request.commit_index,
+        message = make_update_head(names, term, (term, request.first - 1), request.commit_index,
                                    request.all_replicated_index, request.safe_time, request.last, request.time_floor)
         if ops is not None:
             message = message + ops if len(ops) <= JOINED_BYTES_MAX else (message, ops)
         try:
-            way[0].start_call(self.method, message, _awaited(self, to, request.number, ops is not None),
-                              timeout_s=self.timeout_s)
+            connection.start_call(self.method, message, _awaited(self, to, request.number, ops is not None),
+                                  timeout_s=self.timeout_s)
         except RpcError:
             return False
         return True
@@ -131,31 +143,39 @@ cdef class FastPathWire:
 
 cdef bint _read_update(tuple head, tuple parts, Update* update) except -1:
     """Fill `update` from update_head() and split_request(). Returns False if it does not qualify for the fast path."""
-    cdef tuple preceding = head[4], run
-    cdef list runs = parts[2]
-    cdef uint64_t safe_time = head[7], time_floor = head[9], last_timestamp = parts[3]
+    cdef int64_t preceding_term, run_term, first, last
+    cdef int kind
+    cdef tuple run
+    cdef list runs = parts[RUNS]
+    cdef uint64_t safe_time = head[SAFE_TIME], time_floor = head[TIME_FLOOR], last_timestamp = parts[LAST_TIMESTAMP]
     if max(safe_time, time_floor, last_timestamp) > TIMESTAMP_MAX or not time_floor or len(runs) > 1:
         return False
-    update.term, update.preceding_index = head[3], preceding[1]
-    update.committed_index, update.all_replicated_index = head[5], head[6]
+    preceding_term, update.preceding_index = <tuple> head[PRECEDING]
+    update.term, update.committed_index = head[TERM], head[COMMITTED_INDEX]
+    update.all_replicated_index = head[ALL_REPLICATED_INDEX]
     update.safe_time, update.time_floor, update.last_timestamp = safe_time, time_floor, last_timestamp
     update.count = update.size_bytes = 0
     if runs:
         run = runs[0]
-        if <int64_t> run[0] != update.term or <int64_t> run[1] - 1 != update.preceding_index or <int> run[3] != 0:
+        run_term, first, last, kind = run[RUN_TERM], run[RUN_FIRST], run[RUN_LAST], run[RUN_KIND]
+        if run_term != update.term or first - 1 != update.preceding_index or kind != 0:
             return False
-        update.count, update.size_bytes = <int64_t> run[2] - update.preceding_index, run[4]
-    return <int64_t> preceding[0] == update.term
+        update.count, update.size_bytes = last - update.preceding_index, run[RUN_BYTES]
+    return preceding_term == update.term
 
 
 cdef bint _read_response(tuple fields, Response* response) except -1:
     """Fill `response` from update_response(). Returns False if it does not qualify for the fast path."""
-    if fields is None or fields[1] != fields[2] or <uint64_t> fields[4] > TIMESTAMP_MAX:
+    cdef int64_t agreed_term
+    if fields is None:
         return False
-    cdef tuple agreed = fields[1]
-    response.term, response.agreed_index, response.committed_index = fields[0], agreed[1], fields[3]
-    response.time_floor, response.quiescing = fields[4], fields[5]
-    return <int64_t> agreed[0] == response.term
+    term, received, agreed, committed_index, time_floor, is_quiescing = fields
+    if received != agreed or <uint64_t> time_floor > TIMESTAMP_MAX:
+        return False
+    agreed_term, response.agreed_index = <tuple> agreed
+    response.term, response.committed_index = term, committed_index
+    response.time_floor, response.quiescing = time_floor, is_quiescing
+    return agreed_term == response.term
 
 
 @cython.final
@@ -172,7 +192,7 @@ cdef class AwaitedResponse:
         if self.peer_id in wire.failing:
             wire.failing.discard(self.peer_id)
         elif driver is not None and type(outcome) is Reply \
-                and _read_response(update_response(outcome[0]), &self.response):
+                and _read_response(update_response(outcome[REPLY_MESSAGE]), &self.response):
             if driver.take_response(self.peer_id, &self.response):
                 return
         wire.updated(self.peer_id, self.response.seq, outcome)

@@ -19,7 +19,7 @@ from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
-from kudu_storage.tablet_lifecycle.read_times import ReadTimes
+from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
 
 FILE: Final = "clock-bound"
 # Less than a process needs to start, so a restart does not push the clock ahead of the machine's.

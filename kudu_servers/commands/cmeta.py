@@ -86,7 +86,7 @@ def _path_to_recreate(roots: ServerRoots, files: TabletFiles, term: int, force: 
     from kudu_storage.client.cluster import statuses
     from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
     from kudu_storage.fs.files.layout import CONSENSUS_META
-    from kudu_storage.tablet_copy_files.last_logged import last_logged_op_id
+    from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
 
     if files.superblock_path is None:
         raise NotFound(f"tablet {files.tablet_id} has no tablet-meta file", path=str(roots.metadata_root),

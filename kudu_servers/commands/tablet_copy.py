@@ -85,7 +85,7 @@ def copy_from_local(tablets: str, src_fs_wal_dir: str, src_fs_data_dirs: str, sr
     from kudu_storage.errors import InvalidArgument
     from kudu_storage.fs.file_system import all_roots, server_instance
     from kudu_storage.fs.offline import stopped_server
-    from kudu_storage.tablet_copy_files.held_files import StoppedReplica
+    from kudu_storage.local_replica.copy.held_files import StoppedReplica
 
     patterns = [pattern for pattern in tablets.split(",") if pattern]
     if not patterns:

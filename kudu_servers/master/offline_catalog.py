@@ -32,11 +32,11 @@ from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, WALS
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import from_message, read_superblock
+from kudu_storage.local_replica.copy.held_files import StoppedReplica
 from kudu_storage.protos import pb
 from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.table.conditions import store_version_column_id
-from kudu_storage.tablet_copy_files.held_files import StoppedReplica
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_scan import scan_log
 

@@ -18,7 +18,7 @@ from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Site, paced
 from kudu_storage.common.durations import Durations
 from kudu_storage.fs.files.space import disk_space
-from kudu_storage.tablet_replica_files import MeteredBlockCache, bytes_read
+from kudu_storage.local_replica.replicated import MeteredBlockCache, bytes_read
 
 
 def server_entity(site: Site, entity_id: str, cache: MeteredBlockCache, more: Mapping[str, Value]) -> KuduEntity:

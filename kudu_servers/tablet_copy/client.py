@@ -35,8 +35,8 @@ from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE
+from kudu_storage.local_replica.copy.copied_files import CopiedFiles
 from kudu_storage.protos import pb
-from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
 
 _log = logging.getLogger(logger_name(__name__))
 _T = TypeVar("_T")

@@ -20,7 +20,7 @@ from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageErr
 from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
+from kudu_storage.local_replica.copy.copied_files import CopiedFiles
 
 _log = logging.getLogger(logger_name(__name__))
 OnEnd = Callable[[str, "CopyReport | KuduStorageError"], None]

@@ -21,10 +21,10 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
-from kudu_storage.tablet_copy_files.held_files import StoppedReplica
-from kudu_storage.tablet_copy_files.last_logged import last_logged_op_id
-from kudu_storage.tablet_copy_files.rules import check_replaceable
+from kudu_storage.local_replica.copy.copied_files import CopiedFiles
+from kudu_storage.local_replica.copy.held_files import StoppedReplica
+from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
+from kudu_storage.local_replica.copy.rules import check_replaceable
 
 
 class LocalCopies(NamedTuple):

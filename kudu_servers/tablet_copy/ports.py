@@ -1,4 +1,4 @@
-"""The protocols through which a tablet copy uses the disk. kudu_storage.tablet_copy_files implements them.
+"""The protocols through which a tablet copy uses the disk. kudu_storage.local_replica.copy implements them.
 
 All methods may block on the disk, so they are called in an executor.
 """

@@ -35,10 +35,10 @@ from kudu_storage.fs.files.layout import (
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
+from kudu_storage.local_replica.copy.copied_files import remove_log
+from kudu_storage.local_replica.copy.journal import CopyJournal
+from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 from kudu_storage.protos import pb
-from kudu_storage.tablet_copy_files.copied_files import remove_log
-from kudu_storage.tablet_copy_files.journal import CopyJournal
-from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 
 _log = logging.getLogger(logger_name(__name__))
 # Opening a rowset takes about as long as replaying this many bytes of log.

@@ -26,10 +26,10 @@ from kudu_storage.errors import CopyRefused, KuduStorageError, RpcError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.superblock import READY
+from kudu_storage.local_replica.copy.copied_files import CopiedFiles
+from kudu_storage.local_replica.copy.rules import TOMBSTONED
+from kudu_storage.local_replica.replicated.results_file import write_results
 from kudu_storage.protos import pb
-from kudu_storage.tablet_copy_files.copied_files import CopiedFiles
-from kudu_storage.tablet_copy_files.rules import TOMBSTONED
-from kudu_storage.tablet_replica_files.results_file import write_results
 
 _log = logging.getLogger(logger_name(__name__))
 

@@ -33,8 +33,8 @@ from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
+from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.protos import pb
-from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED
 
 # The most concurrent creations, so that the first tablets of a burst run while the last ones wait.
 CREATIONS_MAX: Final = 4

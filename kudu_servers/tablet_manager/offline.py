@@ -14,8 +14,8 @@ from kudu_storage.errors import CorruptionError, NotFound
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
-from kudu_storage.tablet_copy_files.last_logged import last_logged_op_id
-from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED
+from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
+from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 
 _ONLY_CLEAN = "--clean_unsafe, to delete the replica without leaving a tombstone"
 

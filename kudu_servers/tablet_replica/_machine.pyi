@@ -7,8 +7,8 @@ from kudu_servers.tablet_replica._proposer import ProposerBase, Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.machine import Host
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.tablet_replica_files.log_applier import LogApplier
-from kudu_storage.tablet_replica_files.store import ReplicaStore
+from kudu_storage.local_replica.replicated.log_applier import LogApplier
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 
 class MachineBase:
     """Applies committed batches. A subclass provides the hooks that _machine.pyx lists."""

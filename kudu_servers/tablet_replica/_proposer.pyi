@@ -11,10 +11,10 @@ from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.local_replica.replicated import Proposal
+from kudu_storage.local_replica.replicated.admission import Admission
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.rpc.services import Later, Request, Trace
-from kudu_storage.tablet_replica_files import Proposal
-from kudu_storage.tablet_replica_files.admission import Admission
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 @final
 class WriteHandler:

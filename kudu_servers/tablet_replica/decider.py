@@ -28,12 +28,12 @@ from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
+from kudu_storage.local_replica.replicated import Projection, Proposal
+from kudu_storage.local_replica.replicated.admission import Admission
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.table.wire_conditions import parse_conditions, verdicts_field
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.writes.resolver import KeptRows, Resolver
-from kudu_storage.tablet_replica_files import Projection, Proposal
-from kudu_storage.tablet_replica_files.admission import Admission
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 # The most bytes of writes that may queue. Further writes are rejected with a retriable error.
 QUEUED_BYTES_MAX: Final = 16 * MIB

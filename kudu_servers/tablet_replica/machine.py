@@ -20,9 +20,9 @@ from kudu_servers.tablet_replica._proposer import Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.opid import OpId
+from kudu_storage.local_replica.replicated import Applied
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.writes.sole_leader import REPORT_EVERY_BYTES
-from kudu_storage.tablet_replica_files import Applied
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 # How often a follower checks whether a flush has freed memory.
 MEMORY_POLL_S: Final = 0.05

@@ -10,11 +10,11 @@ from typing import Final
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, KuduStorageError, LogPoisoned, NoSpace, NoSuchBlock
+from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action
 from kudu_storage.tablet.scheduler import Scheduler
-from kudu_storage.tablet_lifecycle.maintained import MaintainedTablet
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 # Errors that a retry would only repeat.
 _FATAL: Final = (CorruptionError, NoSuchBlock, LogPoisoned)

@@ -22,12 +22,12 @@ from kudu_servers.tablet_replica.decider import Decider
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.local_replica.replicated import Proposal
+from kudu_storage.local_replica.replicated.admission import Admission, why_not_altered
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.rpc.services import Request, Trace
 from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.tablet.stores.metadata import SchemaChange
-from kudu_storage.tablet_replica_files import Proposal
-from kudu_storage.tablet_replica_files.admission import Admission, why_not_altered
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 # The most bytes of writes that may wait (L1). Further writes are rejected with a retriable error.
 HELD_BYTES_MAX: Final = 16 * MIB

@@ -45,8 +45,8 @@ from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.former_names import logger_name
+from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.process.tracebacks import drop_tracebacks
-from kudu_storage.tablet_copy_files.held_files import HeldFiles
 
 _log = logging.getLogger(logger_name(__name__))
 # How often a waiting reader requests safe time again: its timestamp may have been ahead of the leader's clock.

@@ -10,11 +10,11 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, system_us
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
+from kudu_storage.local_replica.replicated import timestamp_of
+from kudu_storage.local_replica.replicated.admission import Unfit
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request
-from kudu_storage.tablet_replica_files import timestamp_of
-from kudu_storage.tablet_replica_files.admission import Unfit
 
 _UNKNOWN, _MISMATCHED = TabletError.UNKNOWN_ERROR, TabletError.MISMATCHED_SCHEMA
 # Other kinds are MISMATCHED_SCHEMA with INVALID_ARGUMENT.

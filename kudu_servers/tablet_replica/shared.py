@@ -17,10 +17,10 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.fs import Disk
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.local_replica.replicated import MeteredBlockCache
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.limits import RowLimits
-from kudu_storage.tablet_replica_files import MeteredBlockCache
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,11 +19,11 @@ from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import AuthenticationRefused
+from kudu_storage.local_replica.replicated import Proposal
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Handler, Request, parse_message
 from kudu_storage.table.wire_conditions import ONLY_ATOMIC
-from kudu_storage.tablet_replica_files import Proposal
 
 _RENEW: Final = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN
 _ORDERED: Final = 2         # of kudu.OrderMode

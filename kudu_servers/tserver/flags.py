@@ -8,7 +8,7 @@ from kudu_servers.base.common_flags import COMMON_FLAGS
 from kudu_servers.base.flags import INT32, INT64, NOT_NEGATIVE, NOT_NEGATIVE_64, POSITIVE, Flag, Flags
 from kudu_servers.base.replica_flags import REPLICA_FLAGS
 from kudu_servers.tserver.scans import ScanOptions
-from kudu_storage.object_stores.paths import without_secrets
+from kudu_storage.fs.object_stores.paths import without_secrets
 
 PORT: Final = 7050
 MASTER_PORT: Final = 7051

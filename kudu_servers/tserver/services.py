@@ -23,11 +23,11 @@ from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Rep
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, STATES, from_message
+from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.local_replica.replicated.admission import why_too_large
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Handler, Request, Service, parse_message
-from kudu_storage.tablet_copy_files.rules import DELETED, TOMBSTONED
-from kudu_storage.tablet_replica_files.admission import why_too_large
 
 DATA: Final = "kudu.tserver.TabletServerService"
 ADMIN: Final = "kudu.tserver.TabletServerAdminService"

@@ -38,7 +38,7 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, Table
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CheckpointExpired, ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotFound
 from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.object_stores.paths import Location, RemotePath, root_of
+from kudu_storage.fs.object_stores.paths import Location, RemotePath, root_of
 from kudu_storage.process.extras import import_pyarrow
 
 if TYPE_CHECKING:

@@ -35,7 +35,7 @@ from kudu_storage.errors import (
     MissingKey,
     NotFound,
 )
-from kudu_storage.object_stores.paths import Location, RemotePath
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
 _Parsed = TypeVar("_Parsed")
 _JSON_BYTES_MAX: Final = 256 * MIB      # a tablet takes some 300 bytes

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kudu_storage.backup.encryption import Keys
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.table import Table
-    from kudu_storage.object_stores.paths import Location
+    from kudu_storage.fs.object_stores.paths import Location
 
 _log = logging.getLogger(__name__)
 

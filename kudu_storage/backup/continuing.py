@@ -19,7 +19,7 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.errors import CheckpointExpired, KuduInvalidArgument, NotFound
 from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.object_stores.paths import Location, root_of
+from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from kudu_storage.backup.encryption import Keys
 from kudu_storage.backup.inventory import Entry, State, examine, verify_rows
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.errors import CorruptionError, DirectoryLocked, MissingKey
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 
 _UNCHANGED = "no backup of this table was deleted"
 

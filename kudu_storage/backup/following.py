@@ -49,7 +49,7 @@ from kudu_storage.client.change_stream import refusing_replaced_tablets
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
-from kudu_storage.object_stores.paths import root_of
+from kudu_storage.fs.object_stores.paths import root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
 from kudu_storage.schema.coverage import ranges_overlap

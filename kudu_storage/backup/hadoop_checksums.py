@@ -11,7 +11,7 @@ from typing import Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadChecksum, BadFormat
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 
 _HEADER: Final = struct.Struct(">4si")
 _MAGIC: Final = b"crc\0"

@@ -20,7 +20,7 @@ from kudu_storage.backup.chains import (
 from kudu_storage.backup.encryption import NO_KEYS, Keys
 from kudu_storage.backup.parts import read_part
 from kudu_storage.errors import CorruptionError, DiskError, MissingKey, NotFound, Unsupported
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 
 
 class State(StrEnum):

@@ -17,7 +17,7 @@ from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.sinks import sink_at
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
-from kudu_storage.object_stores.paths import Location, RemotePath
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.schema.schema import Schema
 

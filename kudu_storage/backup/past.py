@@ -22,7 +22,7 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CorruptionError, HistoryDiverged, InvalidArgument, MissingKey
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 
 TRY_FULL: Final = "--full in `table backup`, which begins a new chain of backups"
 _log = logging.getLogger(__name__)

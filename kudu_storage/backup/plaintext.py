@@ -11,7 +11,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.encryption import KEY_SOURCES
 from kudu_storage.backup.snapshots import Snapshot
 from kudu_storage.errors import ClusterError
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 
 _FLAG_TIMEOUT_S: Final = 2.0
 _log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from typing import Any, Final
 from kudu_storage.backup.chains import StoredBackup
 from kudu_storage.backup.parts import DELETE, UPSERT, arrow_schema, read_part
 from kudu_storage.errors import BadFormat, CorruptionError
-from kudu_storage.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.schema.cell_text import python_value
 from kudu_storage.schema.raw_cells import cell_of

@@ -28,7 +28,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.errors import ClusterError, CorruptionError, InvalidArgument, KuduNotFound
 from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.object_stores.paths import Location, root_of
+from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
 

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from kudu_storage.backup.encryption import BackupKey
 from kudu_storage.backup.manifest import FileSum, Summer
-from kudu_storage.object_stores.paths import Location, RemotePath
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 from kudu_storage.process.extras import import_pyarrow
 
 

@@ -22,7 +22,7 @@ from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.uploading import RemoteStaging
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
 from kudu_storage.fs.files.replacement import sync_path
-from kudu_storage.object_stores.paths import Location, RemotePath
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
 _UNFINISHED: Final = ".unfinished"
 

@@ -20,7 +20,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Kind, directories_in
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.errors import DirectoryLocked, DiskError
-from kudu_storage.object_stores.paths import Location, RemotePath
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
 ABANDONED_AFTER_S: Final = 24 * 3600
 

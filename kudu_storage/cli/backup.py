@@ -35,7 +35,7 @@ def backup(directory: str, out: str, tables: tuple[str, ...], fs_data_dirs: str,
 
     For the tables of a cluster, use `kudu-storage table backup`.
     """
-    from kudu_storage.embedded_backup.directory import back_up
+    from kudu_storage.embedded.backup.directory import back_up
     from kudu_storage.fs.roots import server_roots
 
     with contextlib.closing(_BackupLine(quiet=quiet)) as line:

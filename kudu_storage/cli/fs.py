@@ -103,8 +103,8 @@ def owner(directory: str, form: str) -> None:
     """
     import json
 
-    from kudu_storage.shared.status import ask_owner, status_lines
-    from kudu_storage.shared_log.participants import status_of
+    from kudu_storage.embedded.shared.status import ask_owner, status_lines
+    from kudu_storage.wal.shared.participants import status_of
 
     if (log := status_of(directory)).processes:
         click.echo(json.dumps(log.to_json(), indent=2) if form == "json" else "\n".join(log.lines()))
@@ -259,11 +259,11 @@ def _print_tree(out: Any, prefix: str, directory: Path) -> None:
 def dump_cfile(block_id: int, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                print_meta: bool, print_rows: bool, block_manager: str) -> None:
     """Print the header, footer and values of a CFile (column file)."""
-    from kudu_storage.cfile.block_source import BlockSource, open_column_file
-    from kudu_storage.cfile.dump import header_and_footer, value_texts
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.fs.blocks import open_block_manager
     from kudu_storage.protos.text import debug_string
+    from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
+    from kudu_storage.tablet.cfile.dump import header_and_footer, value_texts
 
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     out = ByteExactOutput()

@@ -52,6 +52,11 @@ class Age(click.ParamType):  # type: ignore[type-arg]
 class Bytes(click.IntRange):
     """Bytes, or a size such as `8MiB`."""
 
+    def __init__(self, least: int | None = None, most: int | None = None) -> None:
+        super().__init__(least, most)
+        if least is None and most is None:
+            self.name = "integer"
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str) and value[-1:].isalpha():
             try:

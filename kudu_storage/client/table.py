@@ -60,9 +60,9 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
         raise NotImplementedError("client.delete_table(name)")
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def new_session(self, flush_mode: str = "manual", **settings: Any) -> Session:
-        """Create a session of the table's client. The arguments are those of Client.new_session()."""
-        return self.client.new_session(flush_mode, **settings)
+    def new_session(self, flush_mode: str = "manual") -> Session:
+        """Create a session of the table's client. Client.new_session() has further settings."""
+        return self.client.new_session(flush_mode)
 
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)

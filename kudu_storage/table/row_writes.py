@@ -4,8 +4,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sized
 from typing import Any, Generic, TypeVar
 
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.errors import KuduStorageError
+from kudu_storage._native.rows.request import UNSET, RowBatch
+from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
@@ -177,6 +177,17 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
         operation._condition = INCREMENT
         sums: _Sums = self._write_row(operation, timeout)
         return sums
+
+
+def with_its_key(operation: WriteOperation) -> WriteOperation:
+    """Return a tablet's operation. If it lacks its key, raise InvalidArgument, as a cluster's table does."""
+    for column, value in zip(operation.schema.columns, operation.values, strict=True):
+        if not column.is_key:
+            break
+        if value is UNSET and not column.auto_incrementing:
+            raise InvalidArgument(f"the row does not set every primary key column: {operation!r}",
+                                  advice=", ".join(operation.schema.primary_keys()))
+    return operation
 
 
 def key_as_record(key: Any) -> Any:

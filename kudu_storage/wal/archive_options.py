@@ -8,7 +8,7 @@ from typing import Any, Final
 from kudu_storage.common import arguments
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.object_stores.paths import StoreAddress, address_of
+from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
 
 _TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
 

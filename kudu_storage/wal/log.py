@@ -211,7 +211,7 @@ class Log(LogConsumers, LogAppender):
         disk = Disk() if disk is None else disk
         ensure_directory(place, create, disk)
         if shared:
-            module = importlib.import_module("kudu_storage.shared_log.log")
+            module = importlib.import_module("kudu_storage.wal.shared.log")
             opened: Log = module.SharedLog(place, module.Opening(
                 os.path.realpath(place), options, create, tablet_id, None if schema is None else given_schema,
                 schema_version, begin, key), seconds_of(timeout))

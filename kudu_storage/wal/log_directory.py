@@ -123,7 +123,7 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
 
 
 def _is_shared(directory: str) -> bool:
-    """The processes of a shared log also lock bytes of its directory (shared_log/layout.py)."""
+    """The processes of a shared log also lock bytes of its directory (wal/shared/layout.py)."""
     try:
         with LockFile(directory, os.O_RDONLY | os.O_DIRECTORY) as opened:
             return is_locked(opened.fd, 0, 0)

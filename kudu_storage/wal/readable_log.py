@@ -99,7 +99,7 @@ class ReadableLog:
             DiskError: A file operation failed, for example for lack of space.
         """
         self._require_open()
-        backups = importlib.import_module("kudu_storage.embedded_backup.logs.plain_log")
+        backups = importlib.import_module("kudu_storage.wal.backup.plain_log")
         result: BackupResult = backups.back_up_log(self._path, path, progress)
         return result
 

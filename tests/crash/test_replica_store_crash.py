@@ -19,12 +19,12 @@ from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.local_replica.replicated import BlockCache
+from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.limits import RowLimits
-from kudu_storage.tablet_replica_files import BlockCache
-from kudu_storage.tablet_replica_files.store import ReplicaStore
 
 pytestmark = pytest.mark.also_encrypted
 

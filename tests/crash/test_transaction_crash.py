@@ -17,8 +17,8 @@ from support.waiting import WAIT_S
 
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage.embedded.shared import connection
 from kudu_storage.errors import NoSpace, TabletClosed, TransactionAborted
-from kudu_storage.shared import connection
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
 pytestmark = pytest.mark.real_time

@@ -12,9 +12,9 @@ from support.effort import tries
 from support.sharing import people_schema
 
 from kudu_storage import Log, Tablet
+from kudu_storage.embedded.shared._wire import is_plain_pickle, message, take_messages
+from kudu_storage.embedded.shared.messages import REQUEST, decode, encode
 from kudu_storage.errors import Unsupported
-from kudu_storage.shared._wire import is_plain_pickle, message, take_messages
-from kudu_storage.shared.messages import REQUEST, decode, encode
 
 REQUESTS = [("look_up", ("get", (1,), None)), ("read", (1, None, None, None, 0)), ("log", ("get", (1,), {})),
             ("anchor", (1, 1, "audit")), ("read_batches", (1, 1, 100)), ("release", (1,)), ("flush", ()),

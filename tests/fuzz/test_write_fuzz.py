@@ -9,10 +9,10 @@ from support.waiting import in_loop
 
 from consensus.transport.codes import AppStatus
 from kudu_storage.errors import RequestRefused
+from kudu_storage.local_replica.replicated.admission import ROWS_MAX
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.tablet_replica_files.admission import ROWS_MAX
 
 
 @in_loop

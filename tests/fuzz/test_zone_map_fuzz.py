@@ -14,9 +14,9 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.predicates import ColumnTests
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.scans.candidates import CandidateRows
-from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.errors import BadFormat, CorruptionError
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.tablet.cfile.block_source import open_column_file
 
 ROWS, ZONE_ROWS, WANTED = 40, 4, 21
 COLUMNS = {"INT32": one_column("INT32", *range(ROWS)), "DOUBLE": one_column("DOUBLE", *map(float, range(ROWS))),

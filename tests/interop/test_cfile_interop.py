@@ -18,12 +18,12 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.cfile.block_sink import BlockSink
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.cfile.block_source import open_column_file
-from kudu_storage.cfile.dump import value_texts
 from kudu_storage.fs.files.pb_container import write_container
 from kudu_storage.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.cfile.block_source import open_column_file
+from kudu_storage.tablet.cfile.dump import value_texts
 
 ALIGNMENT = 4096
 

@@ -25,8 +25,8 @@ from kudu_storage.backup.inventory import examine
 from kudu_storage.backup.layout import METADATA
 from kudu_storage.backup.staging import staging_in
 from kudu_storage.errors import CorruptionError, DirectoryLocked, DiskError
-from kudu_storage.object_stores import calls, paths
-from kudu_storage.object_stores.paths import root_of
+from kudu_storage.fs.object_stores import calls, paths
+from kudu_storage.fs.object_stores.paths import root_of
 
 pytestmark = pytest.mark.real_time
 NUMBERS = itertools.count()

@@ -14,7 +14,7 @@ from support.servers.s3 import create_versioned_bucket, limited_address, minio, 
 
 from kudu_storage import Log, rebuild
 from kudu_storage.errors import DiskError, MissingSegment
-from kudu_storage.object_stores.paths import root_of
+from kudu_storage.fs.object_stores.paths import root_of
 
 pytestmark = pytest.mark.real_time
 ID = "ab" * 16

@@ -89,7 +89,7 @@ def test_every_setter_returns_the_scanner_and_fails_once_it_is_open(store: Store
         "set_projected_column_indexes": [[1]], "add_lower_bound": [("a", 0)], "add_exclusive_upper_bound": [("c", 0)],
         "set_limit": [99], "set_read_mode": ["snapshot"], "set_snapshot": [store.now()], "set_fault_tolerant": [],
         "set_timeout_ms": [60_000]}
-    assert set(settings) == {name for name in vars(ScannerProtocol) if name.startswith(("add_", "set_"))}
+    assert set(settings) == {name for name in dir(ScannerProtocol) if name.startswith(("add_", "set_"))}
     scanner = store.table.scanner()
     for name, arguments in settings.items():
         assert getattr(scanner, name)(*arguments) is scanner

@@ -319,7 +319,7 @@ DRIVER = [
              "tests/unit/wal/test_log_lazy.py", ""),
     Mutation("log_port.L2", "the event loop keeps writing to a slow disk", _TAIL, "        if ended_s - begun_s > <double> SLOW_WRITE_S:\n", "        if False:\n", "",
              "tests/unit/replica/test_replica_log_port.py", ""),
-    Mutation("log_port.L2", "entries that the event loop does not write are never reported durable", _TAIL, "_arm(tail, pending[0][2])", "pass", "",
+    Mutation("log_port.L2", "entries that the event loop does not write are never reported durable", _TAIL, "_arm(tail, pending[0][TOKEN])", "pass", "",
              "tests/unit/replica/test_replica_log_port.py", ""),
     Mutation("rounds.P1", "a proposal completes as soon as it is appended", "consensus/member/rounds.pyx",
              "        self._waiting.append(batch)\n", "        self._waiting.append(batch)\n        for call in calls:\n            call.settle(None)\n", "",
@@ -336,7 +336,7 @@ DRIVER = [
              "        twice = last % 50 == 0 and self.applied < last - 1\n        self.applied = last - twice\n", "", "", "stack"),
     Mutation("state_machine.A1", "an operation in the snapshot is applied again at startup", "consensus/replica/replica.py", "applied=self._snapshots.index,", "applied=max(self._snapshots.index - 1, 0),", "",
              "tests/unit/replica/test_replica_group.py", "stack"),
-    Mutation("state_machine.A3", "COMMITs are written again at each start", "consensus/replica/_state_machine.pyx", "        if last > self.commits_until:\n            self._log.append_commits([run for run in runs if <int64_t> run[2] > self.commits_until])\n",
+    Mutation("state_machine.A3", "COMMITs are written again at each start", "consensus/replica/_state_machine.pyx", "        if last > self.commits_until:\n            self._log.append_commits([run for run in runs if <int64_t> run[LAST] > self.commits_until])\n",
              "        self._log.append_commits(runs)\n", "", "tests/unit/replica/test_replica_group.py", ""),
     Mutation("reads", "a read does not wait for a majority", "consensus/member/reads.py", "        self._asked.append(group)\n        self._feed(ReadBarrier(group))\n",
              "        _complete(group, 0)\n", "", "tests/unit/replica/test_replica_group.py", "stack"),
@@ -372,7 +372,7 @@ FAST_PATH = [
     Mutation("_driver.Y1", "fast path, replica/driver.D1: an input does not wait for the last effect", _NATIVE_DRIVER, "or self._running or self._blocked is not None or", "or self._running or", "", _BYTES, ""),
     Mutation("_driver.Y2", "fast path: operations that did not fit into the log's queue count as appended", _NATIVE_DRIVER, "payload, 0) is not None:\n            return False", "payload, 0) is not None:\n            pass", "", _BYTES, ""),
     Mutation("_driver.Y2", "fast path, replica/driver.D5: every peer's timestamp is accepted", _NATIVE_DRIVER, "if not self._clock.is_plausible(latest):", "if False:", "", _BYTES, ""),
-    Mutation("_driver.Y2", "fast path: a request for another server is accepted", _FAST_PATH_WIRE, "<bytes> head[1] != self.uuid or ", "", "", _BYTES, ""),
+    Mutation("_driver.Y2", "fast path: a request for another server is accepted", _FAST_PATH_WIRE, "<bytes> head[DESTINATION] != self.uuid or ", "", "", _BYTES, ""),
     Mutation("_driver.Y2", "fast path, R5: the preceding operation's term is not compared", _FAST_PATH_WIRE, "return <int64_t> preceding[0] == update.term", "return True", "", _BYTES, ""),
 ]
 

@@ -11,7 +11,7 @@ from support.files.blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.scans.rowset import KeyFinder
-from kudu_storage.cfile.block_source import open_column_file
+from kudu_storage.tablet.cfile.block_source import open_column_file
 
 IS_REPORTED = hasattr(ctypes.CDLL(None), "mallinfo2")   # since glibc 2.33
 

@@ -5,9 +5,9 @@ import contextlib
 import threading
 
 import kudu_storage.client as kudu
-from kudu_storage.shared._wire import take_messages
-from kudu_storage.shared.connection import Connection
-from kudu_storage.shared.messages import ERROR, RESULT
+from kudu_storage.embedded.shared._wire import take_messages
+from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.messages import ERROR, RESULT
 
 
 def people_schema():

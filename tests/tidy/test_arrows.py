@@ -20,32 +20,23 @@ ARROWS = {
         "_native": "",
         "background": "_native",
         "table": "_native",
-        "changes": "_native table",
+        "changes": "_native background table",
         "query": "_native table",
         "row_files": "_native table",
-        "object_stores": "",
         "fs": "_native background",
-        "wal": "_native background object_stores fs",
-        "cfile": "_native fs",
-        "tablet": "_native background table fs cfile",
-        "tablet_copy_files": "_native fs wal tablet",
-        "replay": "_native table object_stores fs wal cfile tablet",
-        "bootstrap": "replay",
-        "tablet_lifecycle": "_native background fs wal tablet replay",
-        "embedded_tablet": "_native background table query changes fs wal cfile tablet tablet_copy_files replay "
-                           "tablet_lifecycle",
-        "embedded_backup": "_native object_stores fs wal cfile tablet replay tablet_lifecycle embedded_tablet",
-        "shared_log": "_native background fs wal",
-        "shared": "_native background table changes fs wal tablet embedded_tablet shared_log",
-        "directories": "_native table query fs wal tablet embedded_tablet",
-        "tablet_replica_files": "_native fs wal tablet tablet_copy_files replay tablet_lifecycle",
-        "rpc": "_native",
+        "wal": "_native background fs",
+        "tablet": "_native background table fs",
+        "replay": "_native table fs wal tablet",
+        "local_replica": "_native background fs wal tablet replay",
+        "embedded": "_native background table query changes fs wal tablet replay local_replica",
+        "directories": "_native table query fs wal tablet embedded",
+        "rpc": "_native background",
         "keys": "_native fs wal rpc",
-        "client": "_native table query changes rpc",
-        "admin": "_native table rpc client",
-        "backup": "_native table object_stores fs changes client admin",
-        "cli": "_native table query row_files fs wal cfile tablet tablet_copy_files replay embedded_tablet directories "
-               "changes object_stores rpc keys client admin backup embedded_backup shared shared_log",
+        "client": "_native background table query changes rpc",
+        "admin": "_native background table rpc client",
+        "backup": "_native background table fs changes client admin",
+        "cli": "_native background table query row_files fs wal tablet replay local_replica embedded directories "
+               "changes rpc keys client admin backup",
     },
     "consensus": {
         "raft": "",
@@ -67,7 +58,7 @@ ARROWS = {
         "commands": "tablet_copy base tablet_manager tserver master local",
     },
 }
-STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "fs", "wal", "rpc"}
+STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "background", "fs", "wal", "rpc"}
 # The documented names of servers in earlier releases. Their stubs are the only files that lead upwards, and only
 # consensus/__init__.py names them, for the classes that it has always exported.
 FORMER_PATHS = {"consensus.local", "consensus.master", "consensus.tablet_copy", "consensus.tserver.server"}
@@ -178,7 +169,7 @@ def test_consensus_imports_only_storage_and_rpc() -> None:
 
 def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
     require_none((module, name) for module, name in imports_within("kudu_servers")
-                 if place_of(name) in {("kudu_storage", "embedded_tablet"), ("consensus", "replica")}
+                 if place_of(name) in {("kudu_storage", "embedded"), ("consensus", "replica")}
                  and module not in {"kudu_servers.commands.raft_group", "kudu_servers.commands.raft_trail"})
 
 
@@ -241,14 +232,18 @@ def test_the_upper_packages_take_from_native_modules_only_what_is_listed() -> No
 
 def opens_no_sockets(path: Path) -> bool:
     package, sub = place_of(module_of(path))
+    if name_of(path).startswith(("kudu_storage/embedded/shared/", "kudu_storage/fs/object_stores/")):
+        return False        # The page names these two exceptions.
     return sub in OPEN_TO_ALL or OPENS[package].get(sub) in {"nothing", "files"}
 
 
 def test_only_network_packages_open_sockets() -> None:
-    # A log's tokens can be awaited; that is all of asyncio that a storage package uses.
-    awaitable = {"log.py", "log_waiters.py"}
+    # Logs and tablets can be awaited, which is all that storage packages use asyncio for.
+    awaitable = {"wal.log_waiters", "background.blocking", "background.loop_pool", "table.row_writer",
+                 "embedded.aio"}
     require_none((module_of(path), name) for path in filter(opens_no_sockets, SOURCES) for name in imports_of(path)
-                 if name.split(".")[0] in NETWORK - ({"asyncio"} if path.name in awaitable else set()))
+                 if name.split(".")[0] in NETWORK
+                 and not (name.startswith("asyncio") and module_of(path).removeprefix("kudu_storage.") in awaitable))
 
 
 def test_the_product_imports_nothing_that_only_tests_have() -> None:

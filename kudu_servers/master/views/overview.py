@@ -25,6 +25,7 @@ from kudu_servers.pages.process import ProcessPages
 from kudu_servers.pages.replica_view import ReplicaView, address_of
 from kudu_servers.pages.replicas import ReplicaPages
 from kudu_servers.pages.site import Query, Row, Sections, Site, paced
+from kudu_storage.common.report_text import counted
 
 _LAG_WARNING_S: Final = 30.0
 _CREATION_WARNING_S: Final = 30.0
@@ -160,5 +161,5 @@ def _lag_findings(lags: Sequence[Row], servers: Sequence[SeenServer], now: float
     for row in lags:
         if row["uuid"] in up and row["lag_seconds"] >= _LAG_WARNING_S:
             yield trouble.finding("tablet server", row["address"], trouble.WARNING,
-                                  f"It lags behind the leaders of {trouble.counted(row['replicas'], 'tablet')}.",
+                                  f"It lags behind the leaders of {counted(row['replicas'], 'tablet')}.",
                                   now - row["lag_seconds"], "#lag")

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kudu_storage.cli.units import Seconds
 from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.doctor import doctor
@@ -18,6 +17,7 @@ from kudu_storage.cli.online.rebalance_leaders import rebalance_leaders_command
 from kudu_storage.cli.online.restarts import ok_to_stop, rolling_restart
 from kudu_storage.cli.online.rotate_ca import rotate_ca
 from kudu_storage.cli.table import FORMATS
+from kudu_storage.cli.units import Seconds
 
 if TYPE_CHECKING:
     from kudu_storage.admin.checksums import ChecksumSettings, Progress, TableChecksums

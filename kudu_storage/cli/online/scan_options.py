@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
+
 from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:

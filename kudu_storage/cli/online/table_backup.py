@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kudu_storage.backup.chains import StoredBackup
     from kudu_storage.backup.encryption import Keys
     from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.object_stores.paths import Location
+    from kudu_storage.fs.object_stores.paths import Location
 
 _MILLISECOND_DIGITS_MAX: Final = 13     # until the year 2286
 with_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False))
@@ -141,7 +141,7 @@ def restore(directory: str, masters: tuple[Address, ...], table_name: str | None
 def chosen_chain(directory: str, table_name: str | None, at: Time | None, keys: Keys) -> list[StoredBackup]:
     """Return the chain that the arguments name."""
     from kudu_storage.backup.restoring import chain_to_restore
-    from kudu_storage.object_stores.paths import root_of
+    from kudu_storage.fs.object_stores.paths import root_of
 
     root = root_of(directory)
     chain = chain_to_restore(root, table_name, None if at is None else at.ms, keys)

@@ -51,7 +51,7 @@ def list_(directory: str, patterns: str, form: str, keys: Keys) -> None:
     """List the backups in DIR. This checks the names and sizes of their files, but reads no rows."""
     from kudu_storage.backup.inventory import examine, tables_in
     from kudu_storage.backup.layout import time_text
-    from kudu_storage.object_stores.paths import root_of
+    from kudu_storage.fs.object_stores.paths import root_of
 
     root, rows, has_failed = root_of(directory), [], False
     for table_id, name in tables_in(root, patterns, keys).items():
@@ -80,7 +80,7 @@ def verify(directory: str, patterns: str, keys: Keys) -> None:
     This compares each file with its checksum, decodes its rows, and follows each chain to its full backup.
     """
     from kudu_storage.backup.inventory import State, examine, tables_in
-    from kudu_storage.object_stores.paths import root_of
+    from kudu_storage.fs.object_stores.paths import root_of
 
     root, has_failed = root_of(directory), False
     for table_id, name in tables_in(root, patterns, keys).items():
@@ -122,7 +122,7 @@ def expire(directory: str, patterns: str, keep_full: int | None, within_s: float
     """
     from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
     from kudu_storage.backup.inventory import tables_in
-    from kudu_storage.object_stores.paths import root_of
+    from kudu_storage.fs.object_stores.paths import root_of
 
     if keep_full is None and within_s is None:
         raise click.UsageError("say what to keep, with --keep_full, --keep_within or both")
@@ -164,7 +164,7 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
     from kudu_storage.backup.layout import time_text
     from kudu_storage.client.cluster import statuses
     from kudu_storage.common.times import duration_text
-    from kudu_storage.object_stores.paths import root_of
+    from kudu_storage.fs.object_stores.paths import root_of
 
     checking, is_expiring = Check(root_of(directory), keys, margin_s, max_age_s, connection.timeout_s), False
     with connection.client(masters) as client:

@@ -17,16 +17,13 @@ Reads entire files, with blocking I/O. May not touch: sockets, tablets, logs.
 """
 from __future__ import annotations
 
-import errno
 import os
-import stat
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
@@ -39,9 +36,10 @@ from kudu_storage.errors import (
     NotFound,
     Truncated,
 )
-from kudu_storage.fs.files.encryption import cipher_of, content_offset, decrypted, stored_form
+from kudu_storage.fs.files.encryption import cipher_of, content_offset, decrypted
 from kudu_storage.fs.files.pb_records import HEADER_BYTES, MAGIC, OTHER_COPY, VERSION, RecordReader, parse_message
 from kudu_storage.fs.files.pb_records import as_text as as_text
+from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import file_descriptor_set, missing_fields, pb
 
 if TYPE_CHECKING:

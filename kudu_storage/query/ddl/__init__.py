@@ -1,6 +1,6 @@
 """Table definitions in Impala's SQL for Kudu tables, which DuckDB cannot parse.
 
-parser.py turns text into the values of statements.py. client/sql_ddl.py and embedded_tablet/sql_ddl.py execute them.
+parser.py turns text into the values of statements.py. client/sql_ddl.py and embedded/sql_ddl.py execute them.
 """
 from kudu_storage.query.ddl.parser import parse_ddl
 from kudu_storage.query.ddl.statements import CreateTable, DdlResult, Listing, Statement

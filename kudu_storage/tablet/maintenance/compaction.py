@@ -24,11 +24,11 @@ from kudu_storage._native.rewrites.column_fold import ColumnFold
 from kudu_storage._native.rewrites.rowset_merge import MissedDeltas, RowSetMerge, RowSetSource
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts
 from kudu_storage.tablet.maintenance.rowset_writer import (

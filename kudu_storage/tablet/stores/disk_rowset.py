@@ -27,12 +27,12 @@ from kudu_storage._native.scans.candidates import CandidateRows
 from kudu_storage._native.scans.point_rows import StoredRows
 from kudu_storage._native.scans.row_changes import DeltaFinder
 from kudu_storage._native.scans.rowset import KeyFinder, RowSetReader
-from kudu_storage.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK, block_name
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
 from kudu_storage.tablet.stores.skip_scan import KeyConditions

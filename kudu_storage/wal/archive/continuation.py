@@ -33,7 +33,7 @@ from kudu_storage.errors import (
     Truncated,
 )
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_name, segment_sequence
-from kudu_storage.object_stores.paths import Location, root_of
+from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.find_operation import find_operation

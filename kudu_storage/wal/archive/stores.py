@@ -17,7 +17,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.replacement import replacing
-from kudu_storage.object_stores.paths import RemotePath
+from kudu_storage.fs.object_stores.paths import RemotePath
 
 PIECE_BYTES: Final = MIB
 # Returns a file's content in pieces of PIECE_BYTES, anew for each call.

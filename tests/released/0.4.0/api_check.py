@@ -192,6 +192,13 @@ def figures(api: dict[str, Any]) -> str:
     return f"{earlier.figures(api)}, {len(api['alerts'])} alerts"
 
 
+def only_new(api: dict[str, Any]) -> dict[str, Any]:
+    """Leave out the names and commands that the check for 0.3.0 compares in the same form."""
+    before = json.loads(previous.API.read_text("utf-8"))
+    return api | {part: {name: facts for name, facts in api[part].items() if before[part].get(name) != facts}
+                  for part in ("names", "commands")}
+
+
 def text_of(api: dict[str, Any]) -> str:
     """Return JSON with one line for each name, command, page and metric."""
     def section(value: Any) -> str:
@@ -207,7 +214,7 @@ def main() -> int:
         found = describe(None)
         failures = found.pop("failures")
         assert not failures and "pages" in found, failures
-        API.write_text(text_of(found), "utf-8")
+        API.write_text(text_of(only_new(found)), "utf-8")
         print(figures(found))
         return 0
     old = json.loads(API.read_text("utf-8"))

@@ -26,7 +26,7 @@ from kudu_servers.master.rules.replication import Health
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_storage.errors import DiskError, InternalError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.tablet_replica_files.log_retention import KeptLog
+from kudu_storage.local_replica.replicated.log_retention import KeptLog
 from sim.cluster import journal
 from sim.cluster.kernel import kernel
 from sim.cluster.model.raft_history import ReplicaState

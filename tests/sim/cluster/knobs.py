@@ -13,9 +13,9 @@ from kudu_servers.base import replica_flags
 from kudu_servers.tablet_replica import machine
 from kudu_storage.client import arrow_writes, batcher
 from kudu_storage.common.limits import KIB
+from kudu_storage.local_replica.copy import copied_files
+from kudu_storage.local_replica.replicated import recovery
 from kudu_storage.tablet.maintenance import operations
-from kudu_storage.tablet_copy_files import copied_files
-from kudu_storage.tablet_replica_files import recovery
 
 _Turn = Callable[[int], None]
 _KNOBS: dict[str, tuple[_Turn, tuple[int, ...]]] = {}

@@ -16,13 +16,13 @@ from sim.mutations import Mutation
 AREAS = {
     "durability": ("consensus/member/{metadata,log_port}", "consensus/raft/durability", "kudu_storage/wal/log_recovery",
                    "kudu_storage/tablet/stores/metadata", "kudu_storage/fs/blocks/container"),
-    "log GC": ("kudu_storage/tablet_replica_files/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
+    "log GC": ("kudu_storage/local_replica/replicated/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
     "retries": ("kudu_storage/client/cluster/{writer,retry_policy,request_ids,attempts,write_order}",
-                "kudu_storage/tablet_replica_files/results_file"),
+                "kudu_storage/local_replica/replicated/results_file"),
     "elections": ("consensus/raft/{vote_protocol,election}", "consensus/member/tombstone"),
     "re-replication": ("kudu_servers/master/{rules/replication,leader/replica_tasks}",
                        "kudu_servers/tablet_manager/incoming_copy"),
-    "bootstrap": ("kudu_storage/{tablet_replica_files,tablet_lifecycle}/recovery", "consensus/member/recovery",
+    "bootstrap": ("kudu_storage/local_replica/{replicated,lifecycle}/recovery", "consensus/member/recovery",
                   "kudu_servers/tablet_replica/bootstrap"),
     "the stream": ("kudu_storage/changes/rounds", "kudu_storage/client/cluster/{change_feed,change_watch}"),
 }

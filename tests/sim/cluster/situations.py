@@ -13,7 +13,7 @@ from consensus.member.tombstone import Tombstone
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.tablet_replica_files.log_retention import KeptLog
+from kudu_storage.local_replica.replicated.log_retention import KeptLog
 from kudu_storage.wal import log_recovery
 from sim.cluster import journal
 from sim.cluster.invariants import after

@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kudu_servers.base import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
+from kudu_storage.local_replica.replicated import _log_applier
 from kudu_storage.tablet.scans import served_scan
-from kudu_storage.tablet_replica_files import _log_applier
 
 _CPUS = {0, 1}
 _EXPONENT = 65537

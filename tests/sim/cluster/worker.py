@@ -50,7 +50,7 @@ if _RUNS_SCRIPTS:
 
 # An import in the middle of a run would take another course depending on which bytecode is cached.
 _PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
-_UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.query.arrow_", "kudu_storage.bootstrap")
+_UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.query.arrow_")
 _MODULES = ("encodings.idna", "encodings.ascii", "concurrent.futures.thread", "pyarrow.compute",
             "anyio._backends._asyncio", "anyio.to_thread", "uvicorn")
 _SERVICES = ("kudu.master.MasterService", "kudu.tserver.TabletServerService", "kudu.tserver.TabletServerAdminService",

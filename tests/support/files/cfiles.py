@@ -33,10 +33,10 @@ from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.cfile.block_source import BlockSource
 from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.fs.files.pb_container import read_container
 from kudu_storage.protos import message_class
+from kudu_storage.tablet.cfile.block_source import BlockSource
 
 crc32c = crcmod.predefined.mkPredefinedCrcFun("crc-32c")
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "cfile"

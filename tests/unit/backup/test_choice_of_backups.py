@@ -25,8 +25,8 @@ from kudu_storage.cli.online.table_backup import BackupTime
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import BadChecksum, CorruptionError, DiskError, InvalidArgument, NotFound, WrongKey
 from kudu_storage.fs.files.key_providers import ClusterKey
+from kudu_storage.fs.object_stores.paths import root_of
 from kudu_storage.keys.kms import KmsProvider
-from kudu_storage.object_stores.paths import root_of
 
 pytest.importorskip("pyarrow")
 REPOSITORY = Path(__file__).resolve().parents[3]

@@ -10,7 +10,7 @@ from support.ports import reserve_address
 from support.servers.s3 import s3_address
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.object_stores.paths import StoreAddress, root_of
+from kudu_storage.fs.object_stores.paths import StoreAddress, root_of
 
 
 @pytest.mark.parametrize(("text", "prefix", "url"), [

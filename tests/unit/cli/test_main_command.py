@@ -20,7 +20,7 @@ from kudu_storage.cli.main import COMMANDS
 
 HEAVY = ("google", "pyarrow", "pandas", "polars", "numpy", "asyncio", "ssl", "lz4", "cramjam", "crcmod",
          "kudu_storage._native", "kudu_storage.protos", "kudu_storage.fs", "kudu_storage.wal", "kudu_storage.replay",
-         "kudu_storage.embedded_tablet")
+         "kudu_storage.embedded")
 
 
 def run(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -25,10 +25,10 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 # In the order of the manual's table of contents.
-GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "log", "shared", "recovery", "replica",
-          "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay", "tablet_copy")
+GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "protocols", "log", "shared", "recovery",
+          "replica", "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay", "tablet_copy")
 # The samples of the other guides start servers or replicas.
-EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "log", "recovery", "replay")
+EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "protocols", "log", "recovery", "replay")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:[1-9]\d*")
 # Commands that tests run stay in their directory and on the loopback.
@@ -100,7 +100,7 @@ def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: 
 def test_the_quick_starts_embedded_samples_run_in_the_directory_of_the_readmes(tmp_path: Path) -> None:
     check_page(tmp_path, "README.md")
     check_page(tmp_path, "docs/quickstart.md", "--embedded")
-    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["events", "history", "people", "rebuilt",
+    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["cities", "events", "people", "rebuilt",
                                                                            "segments", "wal"]
 
 

@@ -19,8 +19,8 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.changes import Checkpoint, Deleted
-from kudu_storage.embedded_tablet.expiry import passes, thread
-from kudu_storage.embedded_tablet.expiry.ttl import Ttl
+from kudu_storage.embedded.expiry import passes, thread
+from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import InvalidArgument, NoSpace, ReadOnly, SchemaMismatch, TabletClosed, WrongType
 from kudu_storage.tablet.scheduler import process_scheduler
 

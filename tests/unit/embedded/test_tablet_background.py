@@ -21,12 +21,12 @@ from support.waiting import wait_for_scheduler
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.embedded_tablet import recovery
+from kudu_storage.embedded import recovery
 from kudu_storage.errors import MemoryBackpressure, TabletClosed, Unsupported
+from kudu_storage.local_replica.lifecycle.maintained import SchedulerBudget
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Action, Policy
 from kudu_storage.tablet.scheduler import Scheduler, process_scheduler
-from kudu_storage.tablet_lifecycle.maintained import SchedulerBudget
 
 MIB = 1 << 20
 WAIT_S = 60             # until a test gives up on a thread

@@ -58,7 +58,7 @@ def test_methods_refuse_arguments_of_wrong_types(tablet: Tablet, call: str, wron
 
 @pytest.mark.parametrize("wrong", [
     {"path": None}, {"path": 5}, {"schema": None}, {"schema": {"id": "int64"}}, {"schema": kudu.schema_builder()},
-    {"table_name": 5}, {"tablet_id": 5}, {"history_seconds": "1d"}, {"history_seconds": 1.5}, {"fs_data_dirs": 5},
+    {"table_name": 5}, {"tablet_id": 5}, {"history_seconds": "a day"}, {"history_seconds": 1.5}, {"fs_data_dirs": 5},
     {"fs_data_dirs": [None]}, {"fs_metadata_dir": None}, {"fs_target_data_dirs_per_tablet": 1.5},
 ])
 def test_a_wrong_argument_creates_nothing(tmp_path: Path, wrong: dict[str, Any]) -> None:

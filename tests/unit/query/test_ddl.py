@@ -9,8 +9,8 @@ import pytest
 
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
-from kudu_storage.embedded_tablet.scan_source import TabletCatalog
-from kudu_storage.embedded_tablet.sql_ddl import run_ddl
+from kudu_storage.embedded.scan_source import TabletCatalog
+from kudu_storage.embedded.sql_ddl import run_ddl
 from kudu_storage.errors import InvalidArgument, NotFound, ReadOnly, Unsupported
 from kudu_storage.query.connection import connect
 from kudu_storage.query.ddl import parser

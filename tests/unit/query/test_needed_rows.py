@@ -17,7 +17,7 @@ from support.tablet.generated_queries import compare_queries, prepare
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.directories import Directories
-from kudu_storage.embedded_tablet.scan_source import TabletCatalog
+from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.query import duckdb_scan, planner
 from kudu_storage.query.connection import connect
 from kudu_storage.tablet.scans import ranked_scan

@@ -10,7 +10,7 @@ from support import duckdb_releases
 from kudu_storage import Tablet
 from kudu_storage.client import schema_builder_from
 from kudu_storage.directories import Directories
-from kudu_storage.embedded_tablet.scan_source import TabletSource
+from kudu_storage.embedded.scan_source import TabletSource
 from kudu_storage.query.connection import connect
 from kudu_storage.query.source import ReadPoint
 

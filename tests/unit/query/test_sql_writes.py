@@ -11,7 +11,7 @@ import pytest
 
 from kudu_storage import Tablet
 from kudu_storage.client import schema_builder
-from kudu_storage.embedded_tablet.scan_source import TabletCatalog
+from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.errors import InvalidArgument, ReadOnly, RowErrors, RowExists, Unsupported, WrongType
 from kudu_storage.query.connection import Database, SqlConnection
 from kudu_storage.query.dml.parser import parse_dml

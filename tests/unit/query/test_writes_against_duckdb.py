@@ -9,7 +9,7 @@ import pytest
 
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
-from kudu_storage.embedded_tablet.scan_source import TabletCatalog
+from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.errors import Unsupported
 from kudu_storage.query.connection import Database, SqlConnection
 

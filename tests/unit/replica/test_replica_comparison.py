@@ -399,3 +399,19 @@ async def test_a_malformed_request_is_refused_and_stops_nothing(tmp_path):
                 except BadFrame:
                     continue
         assert await leader.propose(b"x") == 1 and await leader.query() == ["x"]
+
+
+@pytest.mark.parametrize("read", [lambda it: it.ready(), lambda it: it.query(),
+                                  lambda it: it.read_barrier(on_follower=True)], ids=["ready", "query", "barrier"])
+@in_loop
+async def test_a_followers_read_begins_again_if_a_snapshot_replaces_the_state_that_it_waits_for(tmp_path, read):
+    async def interrupted(index, deadline_s):
+        del follower._agreed
+        raise follower._member.not_leader()     # as _agreed() does while the snapshot is installed
+
+    async with Members(tmp_path) as group:
+        leader, follower = await group.leader_and_follower()
+        await leader.propose(b"1")
+        follower._agreed = interrupted
+        await read(follower)
+        assert "_agreed" not in vars(follower) and follower.machine.values == ["1"]

@@ -25,8 +25,8 @@ from kudu_storage._native.scans.point_reader import KeyedStores, PointReader
 from kudu_storage._native.scans.point_rows import StoredRows
 from kudu_storage._native.scans.row_changes import DeltaFinder
 from kudu_storage._native.scans.rowset import KeyFinder
-from kudu_storage.cfile.block_source import open_column_file
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.cfile.block_source import open_column_file
 from kudu_storage.tablet.stores.delta_files import DeltaFile
 
 ROWS = 50

@@ -16,8 +16,8 @@ from typing import Any
 from kudu_servers.master.server import Master
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
+from kudu_storage.local_replica.replicated.log_retention import SCHEMA_OWNER
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
-from kudu_storage.tablet_replica_files.log_retention import SCHEMA_OWNER
 from sim.cluster.admin import flag_of, healing_time_s
 from sim.cluster.checks.healing import cluster_heals, healed_census
 from sim.cluster.cluster import Server

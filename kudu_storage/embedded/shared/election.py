@@ -1,0 +1,132 @@
+"""Finds the owner of a shared directory for one link, or makes its process the owner."""
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final, Generic, TypeVar
+
+from kudu_storage.background.threads import new_lock, sleep
+from kudu_storage.common.backoff import doubled_s
+from kudu_storage.embedded.shared import sockets
+from kudu_storage.embedded.shared._wire import message
+from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
+from kudu_storage.embedded.shared.owner import Owner
+from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
+from kudu_storage.wal.shared.participants import status_of
+
+_POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
+_POLL_MAX_S: Final = 0.05
+_S = TypeVar("_S", bound=Service)
+
+
+class Election(Generic[_S]):
+    """One thread at a time connects, and any thread may close.
+
+    Args:
+        handle: Is called with the messages that come beside the response to a greeting.
+        give_up: Is called with `service` when that must no longer be used, and sets it to None.
+
+    Attributes:
+        arguments: With which the tablet is opened. An owner replaces them by those that name what it has opened.
+        service: The tablet, while this process owns it.
+    """
+
+    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
+                 handle: Callable[[int, int, bytes], None], give_up: Callable[[_S], None]) -> None:
+        self.service_type, self.arguments = service_type, arguments
+        self.service: _S | None = None
+        self._directory, self._handle, self._give_up = directory, handle, give_up
+        self._lock = new_lock()     # Guards the next two.
+        self._owner: Owner | None = None
+        self._is_closed = False
+
+    def connect(self, check: Callable[[], None], *, may_be_local: bool, patience_s: float = 0) -> Connection | None:
+        """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner.
+
+        Args:
+            check: Is called often, and raises to end the search.
+            patience_s: For how long failures are retried.
+        """
+        pause_s, until = _POLL_FIRST_S, time.monotonic() + patience_s
+        while True:
+            try:
+                if self._owner is not None:
+                    self._elect()
+                if (connection := self._greet(check)) is not None:
+                    return connection
+                if self._elect() and may_be_local:
+                    return None
+                if self._owner is None and status_of(self._directory).processes:
+                    raise InvalidArgument("another process shares the directory as a log, not as a tablet",
+                                          path=self._directory)
+            except KuduStorageError:
+                if time.monotonic() >= until:
+                    raise
+            except OSError as error:
+                if time.monotonic() >= until:
+                    raise DiskError(f"cannot share the directory: {error.strerror}", path=self._directory) from error
+            check()
+            sleep(pause_s)
+            pause_s = doubled_s(pause_s, _POLL_MAX_S)
+
+    def close(self, left_by: str | None) -> None:
+        """If this process is the owner, close the service and raise its errors."""
+        with self._lock:
+            owner, service = self._owner, self.service
+            self._is_closed, self._owner, self.service = True, None, None
+            if owner is not None:
+                owner.close(service, left_by)
+
+    def _greet(self, check: Callable[[], None]) -> Connection | None:
+        if self._is_closed or (sock := sockets.connect(self._directory)) is None:
+            return None
+        connection = Connection(sock)
+        try:
+            greeting = PROTOCOL_VERSION, self.service_type.kind, self.arguments, self._owner is not None
+            connection.send(message(REQUEST, 0, encode(("greet", greeting))))
+            while (messages := connection.receive_yielding(_POLL_MAX_S)) is not None:
+                for kind, request_id, body in messages:
+                    if kind not in (RESULT, ERROR):     # One of these may also follow the response.
+                        self._handle(kind, request_id, body)
+                for kind, _, body in messages:
+                    if kind == RESULT:
+                        self.arguments = decode(body)
+                        return connection
+                    if kind == ERROR:
+                        raise decode(body)
+                check()
+        except BaseException:
+            connection.close()
+            raise
+        connection.close()
+        return None
+
+    def _elect(self) -> bool:
+        """Become or remain the owner, with an open service, if no other process is. Returns whether it is the owner."""
+        with self._lock:
+            if self._is_closed:
+                return False
+            if self._owner is not None and not self._owner.is_current:
+                self._resign()
+            self._owner = self._owner or Owner.elect(self._directory, self.service_type)
+            if self.service is not None and self.service.has_failed:
+                self._give_up(self.service)
+            if self._owner is not None and self.service is None:
+                try:
+                    service, self.arguments = self._owner.attach(self.service_type.kind, self.arguments)
+                    assert isinstance(service, self.service_type)
+                    self.service = service
+                    self._owner.listen()
+                except BaseException:
+                    self._resign()
+                    raise
+            return self._owner is not None
+
+    def _resign(self) -> None:
+        if self.service is not None:
+            self._give_up(self.service)
+        owner, self._owner = self._owner, None
+        if owner is not None:
+            owner.close()

@@ -1,0 +1,105 @@
+"""What a guest knows of a tablet that another process owns. It stands in for TabletRows in sessions and scanners."""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from kudu_storage._native.rows.key_encoder import KeyEncoder
+from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.embedded.shared.link import Link
+from kudu_storage.embedded.shared.messages import encode
+from kudu_storage.embedded.shared.tablet_service import TabletService
+from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.schema.builder import without_column_ids
+from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.schema import Schema
+
+_PLAIN_TYPES = frozenset({int, str, bytes})
+_T = TypeVar("_T")
+
+
+class Description(NamedTuple):
+    version: int
+    schema: Schema
+    table_name: str
+    tablet_id: str
+
+
+class GuestRows:
+    """It is thread-safe. Its description is replaced when the owner sends a newer one, or a caller asks for it."""
+
+    def __init__(self, link: Link[TabletService], description: Description, cell_bytes_max: int) -> None:
+        self.link = link
+        self.tablet_id = description.tablet_id
+        self.cell_bytes_max = cell_bytes_max
+        self.description = description
+        self._empty: tuple[Schema, RowBatch] | None = None      # for the schema that was used last
+        self._pickled: tuple[Schema, bytes] | None = None
+        self._keys: tuple[Schema, KeyEncoder] | None = None
+
+    @property
+    def closed(self) -> bool:
+        return self.link.is_closed
+
+    @property
+    def is_of_this_process(self) -> bool:
+        return not self.link.is_inherited
+
+    def require_usable(self) -> None:
+        if self.link.is_closed:
+            raise self.link.closed_error()
+
+    def explained(self, error: KuduStorageError) -> KuduStorageError:
+        return error
+
+    @property
+    def schema(self) -> Schema:
+        """It waits for the owner only in a forked child that has not connected yet."""
+        if (sent := self.link.description) is None:
+            return (self.description if self.closed else self.describe()).schema
+        if sent[0] > self.description.version:
+            self.description = Description(*sent)
+        return self.description.schema
+
+    def describe(self) -> Description:
+        """Ask the owner for the current description."""
+        if (changed := self.link.call("describe", self.description.version)) is not None:
+            self.description = Description(*changed)
+        return self.description
+
+    def with_schema(self, act: Callable[[Schema], _T]) -> _T:
+        """Call `act` with the known schema, and again with a newer one if it refuses its arguments."""
+        schema = self.schema
+        try:
+            return act(schema)
+        except InvalidArgument:
+            if self.closed or (current := self.describe().schema) is schema:
+                raise
+        return act(current)
+
+    def new_batch(self, schema: Schema) -> RowBatch:
+        empty = self._empty
+        if empty is None or empty[0] is not schema:
+            empty = self._empty = schema, RowBatch(without_column_ids(schema), cell_bytes_max=self.cell_bytes_max)
+        return empty[1].empty_copy()
+
+    def pickled(self, client_schema: Schema) -> bytes:
+        pickled = self._pickled
+        if pickled is None or pickled[0] is not client_schema:
+            pickled = self._pickled = client_schema, encode(client_schema)
+        return pickled[1]
+
+    def plain_key(self, key: object) -> object:
+        """Return a key in built-in types, whatever form the caller has given it. Raises InvalidArgument."""
+        if type(key) in _PLAIN_TYPES or (type(key) is tuple and _PLAIN_TYPES.issuperset(map(type, key))):
+            return key
+        return self.with_schema(lambda schema: self._values_of(schema, key))
+
+    def _values_of(self, schema: Schema, key: object) -> tuple[object, ...]:
+        keys = self._keys
+        if keys is None or keys[0] is not schema:
+            keys = self._keys = schema, KeyEncoder(RowLayout(schema))
+        return tuple(cell.decode(errors="surrogateescape") if column.type.name in ("STRING", "VARCHAR")
+                     else python_value(column, cell)
+                     for column, cell in zip(schema.key_columns, keys[1].cells_of(key), strict=True))

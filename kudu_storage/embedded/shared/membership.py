@@ -1,0 +1,80 @@
+"""What a shared tablet has in each process that uses it: a link, which a fork replaces."""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
+from kudu_storage.embedded.shared.link import Link
+from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.status import owner_pid
+from kudu_storage.errors import WrongType
+from kudu_storage.process.forks import after_fork_in_child, notice_fork
+from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.weak_members import WeakMembers
+
+_S = TypeVar("_S", bound=Service)
+_memberships: WeakMembers[Membership[Any]] = WeakMembers()
+
+
+class Membership(Generic[_S]):
+    """Opens the link. Raises what opening the tablet raises."""
+
+    def __init__(self, link: Link[_S], timeout_s: float | None) -> None:
+        notice_fork()
+        refuse_eventlet()
+        self._link = link
+        _memberships.add(self)
+        try:
+            link.open(timeout_s)
+        except BaseException:
+            link.close()
+            raise
+
+    @property
+    def link(self) -> Link[_S]:
+        notice_fork()
+        return self._link
+
+    @property
+    def local(self) -> _S | None:
+        """The service, if this process owns it."""
+        link = self.link
+        service = link.local
+        if service is not None and service.has_failed:
+            link.reconsider(service)
+            return None
+        return service
+
+    def status(self) -> dict[str, Any]:
+        """Return the owner's Service.status(). An owner of release 0.4 has none, so only its id is given then."""
+        if (service := self.local) is not None:
+            return service.status()
+        try:
+            return dict(self.link.call("status"))
+        except AttributeError:
+            return {"owner": owner_pid(self.link.directory)}
+
+    def arguments_to_pickle(self) -> Arguments:
+        """Raises WrongType for an encrypted tablet, or the error of a closed one."""
+        link = self.link
+        if link.is_closed:
+            raise link.closed_error()
+        if link.arguments.get("key") is not None:
+            raise WrongType("an encrypted tablet cannot be pickled, because the pickle would hold its key",
+                            advice="open it in the other process")
+        return link.arguments
+
+    def close_when_dropped(self, user: object, close: Callable[[], None]) -> Finalizer:
+        """Call `close` when `user` is dropped or the program exits. `close` may wait for the owner."""
+        # Others may be waiting for a background thread.
+        # After a takeover, the log that `close` waits for is newer than `user`.
+        return Finalizer(user, lambda: start_thread(close) if is_background_thread() else close(), is_early=True)
+
+
+def _replace_links() -> None:
+    for membership in _memberships:
+        membership._link = membership._link.for_child()
+
+
+after_fork_in_child(_replace_links)

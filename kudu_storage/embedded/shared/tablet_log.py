@@ -1,0 +1,184 @@
+"""The log of a shared tablet. Each call goes to this process's own log, or else to the owner's."""
+from __future__ import annotations
+
+import functools
+import operator
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, cast
+
+from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage.common.refusals import refuse
+from kudu_storage.common.sizes import parse_bytes, whole_number
+from kudu_storage.embedded.shared import log_service
+from kudu_storage.embedded.shared.link import Handle, Link
+from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
+from kudu_storage.embedded.shared.log_service import LogService
+from kudu_storage.embedded.shared.membership import Membership
+from kudu_storage.errors import KuduStorageError, Unsupported
+from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_batches import Part
+from kudu_storage.wal.options import LogOptions
+from kudu_storage.wal.tail_reader import LogFollower
+
+
+class TabletLog(Log):
+    """It has the methods of `Log` that do not write entries, and can be used after a fork."""
+
+    def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
+        self._membership: Membership[LogService] = membership
+        self._given_path, self._path = directory, real_directory       # A link in the first may be removed.
+        self._options = options
+
+    @property
+    def path(self) -> str:
+        return self._given_path
+
+    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
+        return getattr, (vars(self)["_shared_tablet"], "log")
+
+    @property
+    def _link(self) -> Link[LogService]:
+        return self._membership.link
+
+    @property
+    def _closed(self) -> bool:      # type: ignore[override]
+        return self._link.is_closed
+
+    def _require_own(self) -> None:
+        """Do nothing: a forked child has a link of its own."""
+
+    def _note_exception(self) -> None:
+        """Do nothing: the tablet reports its own losses."""
+
+    def flush(self, timeout: float | None = None) -> None:
+        link = self._link
+        if (service := self._membership.local) is not None:
+            service.log.flush(timeout)
+            link.raise_unreported()
+            return
+        call = link.submit("flush")
+        call.wait_or_withdraw(seconds_of(timeout))
+        link.raise_unreported()
+        call.result()
+
+    def flush_archive(self, timeout: float | None = None) -> None:
+        if (service := self._membership.local) is not None:
+            service.log.flush_archive(timeout)
+            return
+        timeout_s = seconds_of(timeout)
+        self._link.call("flush_archive", timeout_s, timeout=timeout_s)
+
+    def sync(self) -> None:
+        self._forward("sync")
+        self._link.raise_unreported()
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def read(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[Entry]:
+        if (service := self._membership.local) is not None:
+            return service.log.read(from_index, max_bytes)
+        return read_entries(self, _index(from_index), None if max_bytes is None else parse_bytes(max_bytes))
+
+    def payloads(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[bytes]:
+        if (service := self._membership.local) is not None:
+            return service.log.payloads(from_index, max_bytes)
+        return map(bytes, self.read(from_index, max_bytes))
+
+    def read_batches(self, first: int, last: int, max_bytes: int) -> list[Part]:
+        if (service := self._membership.local) is not None:
+            return service.log.read_batches(first, last, max_bytes)
+        return list(self._link.call("read_batches", first, last, max_bytes))
+
+    def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower:
+        if (service := self._membership.local) is not None:
+            return _keeping(self, service.log.tail(from_index, timeout))
+        return cast(LogFollower, GuestFollower(self, _index(from_index), timeout))
+
+    def _tail_after(self, index: int, timestamp: int, timeout: float | None) -> LogFollower:
+        if (service := self._membership.local) is not None:
+            return service.log._tail_after(index, timestamp, timeout)
+        return cast(LogFollower, GuestFollower(self, index + 1, timeout, (index, timestamp)))
+
+    # -- the rest ------------------------------------------------------------------------------------------------------
+    def anchor(self, index: int, owner: str) -> Anchor:
+        if (service := self._membership.local) is not None:
+            return service.log.anchor(index, owner)
+        index = whole_number(index, "the index of an entry")
+        handle = self._link.new_handle()
+        self._link.keep(handle, "anchor", index, owner)
+        return Anchor(cast(AnchorRegistry, _GuestAnchor(handle)), handle.id, index, owner, "reader", time.time())
+
+    def stats(self) -> dict[str, Any]:
+        return {**self._forward("stats"), "path": self.path, "sharing": self._membership.status()}
+
+    def refresh(self) -> None:
+        self._require_open()
+
+    def _forward(self, name: str, *arguments: Any, **options: Any) -> Any:
+        if (service := self._membership.local) is not None:
+            found = getattr(service.log, name)
+            return found if name in log_service.PROPERTIES else found(*arguments, **options)
+        return self._link.call("log", name, tuple(map(_plain, arguments)),
+                               {name: _plain(value) for name, value in options.items()})
+
+    def _set_term(self, term: int) -> None:
+        if (service := self._membership.local) is not None:
+            service.log.term = term
+        else:
+            self._link.call("set_term", whole_number(term, "a term"))
+
+    def _refusal(self, what: str) -> KuduStorageError:
+        return Unsupported(f"{what} is not available for the log of a shared tablet", path=self._path)
+
+    def __repr__(self) -> str:
+        role = "closed" if self._closed else "shared" if self._link.local is None else "shared, owned by this process"
+        return f"<Log {self.path!r} {role}, {self._options.durability_text}>"
+
+
+class _GuestAnchor:
+    """Stands in for the registry of one anchor that the owner holds."""
+
+    def __init__(self, handle: Handle) -> None:
+        self._handle = handle
+
+    def _move(self, anchor: Anchor, index: int) -> None:
+        index = whole_number(index, "the index of an entry")
+        self._handle.link.keep(self._handle, "anchor", index, anchor.owner)
+        anchor._index, anchor._since = index, time.time()
+
+    def _drop(self, anchor: Anchor) -> None:
+        self._handle.link.release(self._handle.id)
+
+
+def _forwarding(name: str) -> Callable[..., Any]:
+    def forward(self: TabletLog, *arguments: Any, **options: Any) -> Any:
+        return self._forward(name, *arguments, **options)
+
+    return forward
+
+
+for _name in (*log_service.QUICK_METHODS, *log_service.SLOW_METHODS, *log_service.UNREPEATABLE_METHODS):
+    if _name not in vars(TabletLog):
+        setattr(TabletLog, _name, functools.wraps(getattr(Log, _name))(_forwarding(_name)))
+for _name in log_service.PROPERTIES:
+    setattr(TabletLog, _name, property(_forwarding(_name), TabletLog._set_term if _name == "term" else None,
+                                       doc=getattr(Log, _name).__doc__))
+refuse(TabletLog, methods=("aappend_many", "append", "append_commit", "append_entries", "append_many", "close",
+                           "prepare_batches", "set_schema", "truncate_after"), properties=("writer",))
+
+
+def _keeping(log: TabletLog, follower: LogFollower) -> LogFollower:
+    """Keep a shared tablet open while its follower lives, as an unshared one is."""
+    vars(follower)["_shared_log"] = log
+    return follower
+
+
+def _index(index: int | None) -> int | None:
+    return None if index is None else whole_number(index, "the index of an entry")
+
+
+def _plain(value: Any) -> Any:
+    """Convert an integer of NumPy or the like, whose class cannot be sent."""
+    return operator.index(value) if hasattr(value, "__index__") and not isinstance(value, bool) else value

@@ -1,0 +1,191 @@
+"""Adapts a Log to an embedded tablet's port (tablet/stores/ports.py): it begins terms and appends their operations.
+
+G1  A term, with this server's vote for itself, is durable before its first operation is queued.
+G2  The server leads without asking a peer only if it is the configuration's only voter.
+"""
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
+from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
+from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
+from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.stores.ports import Token
+from kudu_storage.wal.anchors import Anchor
+from kudu_storage.wal.log import Log
+
+
+class Closable(Protocol):
+    def close(self) -> None: ...
+
+
+class TabletLog:
+    """Implements tablet.ports.LogSink over a Log. It also owns `lock`."""
+
+    def __init__(self, log: Log, cmeta_path: Path, server_uuid: str, lock: Closable | None = None,
+                 disk: Disk | None = None) -> None:
+        self.log = log
+        log.writer.follows_tokens = True        # a write's sender is notified by the write's own token
+        self._cmeta_path = cmeta_path
+        self._uuid = server_uuid
+        self._lock = lock
+        self._disk = disk
+        self._read_times = ReadTimes(log.path, disk)
+        self._anchors: dict[str, Anchor] = {}
+        # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
+        self._commits: deque[tuple[Token | None, bytes]] = deque()
+        self._commits_lock = StepLock("appending a COMMIT to the log")
+
+    def lead(self) -> int:
+        metadata = read_consensus_metadata(self._cmeta_path)
+        check_one_voter(metadata, self._uuid, str(self._cmeta_path))
+        term = max(metadata.current_term, self.log.term, self.log.last.term) + 1
+        message = metadata.message
+        message.current_term, message.voted_for = term, self._uuid
+        write_consensus_metadata(self._cmeta_path, message, disk=self._disk)
+        self.log.term = term
+        return term
+
+    def next_index(self) -> int:
+        return self.log.writer.next_index
+
+    def replicate(self, message: bytes) -> Token | None:
+        before = self.log.last
+        try:
+            return self.log.append_replicate(message)
+        except BadFormat:
+            if self.log.last == before:
+                raise
+            return None             # a failure for want of space took indexes back meanwhile
+
+    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
+                        timestamp: int, after: Any = None) -> Token | None:
+        """Like replicate(), for a write request that is encoded in the log's memory. `schema` is the client's,
+        serialised.
+        """
+        return batch.append_to(self.log.writer, tablet_id, schema, *op_id, timestamp, after)
+
+    def commit(self, message: bytes) -> None:
+        # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
+        with uninterrupted, self._commits_lock:
+            self._forget_written()
+            self._commits.append((self._append(message), message))
+
+    def sync(self) -> None:
+        with uninterrupted, self._commits_lock:
+            # Again those that found no space, or took no place in the queue.
+            self._commits = deque((self._append(message) if _is_lost(token) else token, message)
+                                  for token, message in self._commits)
+            waited_for = [token for token, _ in self._commits]
+        self.log.flush()
+        for token in waited_for:
+            if token is None:
+                raise NoSpace("a COMMIT could not be written to the log", path=self.log.path)
+            token.wait()
+        self.log.sync()
+
+    def set_schema(self, schema: Schema, version: int) -> None:
+        self.log.set_schema(schema, version)
+
+    def _append(self, message: bytes) -> Token | None:
+        try:
+            try:
+                return self.log.append_commit(message)
+            except LogBackpressure:
+                self.log.flush()
+                return self.log.append_commit(message)
+        except (NoSpace, LogPoisoned):
+            return None
+
+    def _forget_written(self) -> None:
+        """Forget the COMMITs that are written. Append a lost one again, at most one in each call."""
+        while self._commits:
+            token, message = self._commits[0]
+            if token is None or not _is_done(token):
+                if _is_lost(token):
+                    self._commits.popleft()
+                    self._commits.append((self._append(message), message))
+                return
+            self._commits.popleft()
+
+    def anchor(self, index: int, owner: str) -> None:
+        held = self._anchors.get(owner)
+        if held is None:
+            self._anchors[owner] = self.log.anchors.register(index, owner, kind="store")
+        else:
+            held.move_to(index)
+
+    def release(self, owner: str) -> None:
+        held = self._anchors.pop(owner, None)
+        if held is not None:
+            held.release()
+
+    def bytes_from(self, indexes: Sequence[int]) -> list[int]:
+        return self.log.bytes_from(indexes)
+
+    def collect(self) -> int:
+        return self.log.gc().bytes
+
+    def durable(self) -> OpId:
+        return self.log.durable
+
+    def flush(self, timeout: float | None = None) -> None:
+        self.log.flush(timeout)
+
+    @property
+    def read_bound(self) -> int:
+        return self._read_times.bound
+
+    def promise(self, time: int) -> None:
+        self._read_times.promise(time)
+
+    def stats(self) -> dict[str, Any]:
+        return self.log.stats()
+
+    def close(self) -> None:
+        with uninterrupted:
+            try:
+                with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
+                    self._read_times.close()
+                self.log.close()
+            finally:
+                if self._lock is not None:
+                    self._lock.close()
+
+
+def _is_done(token: Token) -> bool:
+    try:
+        return token.done
+    except (NoSpace, LogPoisoned):
+        return False            # waiting for it says so
+
+
+def _is_lost(token: Token | None) -> bool:
+    """Whether the append failed for lack of space, and will never be written."""
+    if token is None:
+        return True
+    try:
+        _ = token.done
+    except (NoSpace, LogPoisoned) as error:
+        return isinstance(error, NoSpace)
+    return False
+
+
+def check_one_voter(metadata: ConsensusMetadata, server_uuid: str, path: str) -> None:
+    """Raises Unsupported unless the server is the only voter (G2)."""
+    voters = [peer.uuid for peer in metadata.voters]
+    if voters != [server_uuid]:
+        raise Unsupported(f"the replica's configuration has the voters {', '.join(voters) or 'none'}; this server is "
+                          f"{server_uuid}", path=path,
+                          advice="kudu-storage replay to read it; only a replica that is its own sole voter can be "
+                                 "opened for writing")

@@ -1,0 +1,183 @@
+"""The object that `Tablet.transaction()` returns. Its work is done by a StagedWrite, here or in the tablet's owner."""
+from __future__ import annotations
+
+import functools
+import threading
+import warnings
+import weakref
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
+
+from kudu_storage._native.base.guarded_block import GuardedBlock
+from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage.background.threads import start_thread
+from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record
+from kudu_storage.table.operations import Record, WriteOperation, schema_of
+from kudu_storage.table.predicates import Column, Predicates
+from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.tablet.scans.open_scan import Wanted
+from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, require_no_transaction
+
+if TYPE_CHECKING:
+    from kudu_storage.embedded.tablet import Tablet
+
+# Looking up an enum's member for each row is slow.
+_INSERT: Final = RowOp.INSERT
+_UPSERT: Final = RowOp.UPSERT
+
+
+class Staging(Protocol):
+    """The methods of StagedWrite that a transaction uses."""
+
+    def begin(self, timeout: float | None) -> Schema: ...
+    def stage(self, kind: int, values: Sequence[Any], condition: Condition | None) -> dict[str, Any] | None: ...
+    def get(self, key: Any) -> Row | None: ...
+    def scan(self, wanted: Wanted) -> ScanResult: ...
+    def commit(self) -> None: ...
+    def close(self) -> None: ...
+
+
+class Transaction(GuardedBlock):
+    """Reads and writes of one tablet that take effect together at the end of a `with` block, or not at all.
+
+    Use `Tablet.transaction()`. A write that is rejected raises its `RowError` or `InvalidArgument` at once, and aborts
+    the transaction. If that error is caught, later calls and the end of the block raise `TransactionAborted`.
+    """
+
+    _schema: Schema
+    _staging: Staging | None = None
+    _reference: weakref.ref[Transaction] | None = None      # its key in OPEN_TRANSACTIONS
+    _is_used = False
+    _aborted_by: str | None = None
+
+    def __init__(self, tablet: Tablet, timeout: float | None) -> None:
+        self._tablet = tablet
+        self._timeout = timeout
+        self._lock = StepLock("a transaction's method")
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def __getitem__(self, column: str | int) -> Column:
+        """Return a column for building predicates."""
+        return self._tablet[column]
+
+    def get(self, key: Any) -> Row | None:
+        """Return the row with this primary key as the transaction's writes leave it, or None."""
+        with self._lock:
+            return self._open().get(key)
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> ScanResult:
+        """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""
+        with self._lock:
+            return self._open().scan(self._tablet.scan(where, columns, limit)._request().wanted)
+
+    # -- writing -------------------------------------------------------------------------------------------------------
+    def insert(self, record: Record) -> None:
+        """Insert a row: a dict by column name, or a sequence of values in column order. Raises RowExists."""
+        self._write(_INSERT, record)
+
+    def upsert(self, record: Record) -> None:
+        """Insert a row, or update the existing one."""
+        self._write(_UPSERT, record)
+
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> None:
+        """Update a row. Raises RowNotFound, or ConditionFailed unless it has the values in `expect`."""
+        self._write(RowOp.UPDATE, record, expect)
+
+    def delete(self, key: Any, *, expect: Mapping[str, Any] | None = None) -> None:
+        """Delete the row with this primary key. Raises as `update()`."""
+        self._write(RowOp.DELETE, lambda schema: key_record(schema, key), expect)
+
+    def increment(self, key: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
+        """Add to columns of a row and return their new values, as `Tablet.increment()` does."""
+        return self._write(RowOp.UPDATE, lambda schema: increment_record(schema, key, amounts), None, INCREMENT) or {}
+
+    def apply(self, operation: WriteOperation) -> None:
+        """Add any operation from the tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
+        schema_of(operation)
+        self._write(RowOp(operation.kind), operation._cells(), operation._expected())
+
+    def _write(self, kind: RowOp, record: Any, expect: Mapping[str, Any] | None = None,
+               condition: Condition | None = None) -> dict[str, Any] | None:
+        """`record` may be a function of the schema, so that its errors abort the transaction too."""
+        with self._lock:
+            staging = self._open()
+            try:
+                if type(record) is not tuple:
+                    schema = self._schema
+                    record = WriteOperation(kind, schema, record(schema) if callable(record) else record).values
+                return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))
+            except BaseException as error:
+                self._aborted_by = type(error).__name__
+                self._release()
+                raise
+
+    # -- the block -----------------------------------------------------------------------------------------------------
+    def _require_unused(self) -> None:
+        if self._is_used:
+            raise InvalidArgument("a transaction can be used for only one with block", advice="a new transaction()")
+        self._is_used = True
+
+    def _begin(self) -> None:
+        tablet = self._tablet
+        require_no_transaction(tablet.tablet_id)
+        staging = tablet._new_staging()
+        self._reference = weakref.ref(self, functools.partial(_abort_dropped, staging))
+        self._staging = staging
+        OPEN_TRANSACTIONS[self._reference] = threading.current_thread(), tablet.tablet_id
+        self._schema = staging.begin(self._timeout)
+
+    def _commit(self) -> None:
+        with self._lock:
+            self._open().commit()
+            self._release()     # under the lock, so that no other thread adds to a batch that is logged
+
+    def _release(self) -> None:
+        if (reference := self._reference) is not None:
+            OPEN_TRANSACTIONS.pop(reference, None)
+            self._reference = None
+        if (staging := self._staging) is not None:
+            staging.close()
+            self._staging = None
+
+    def _open(self) -> Staging:
+        staging = self._staging
+        if staging is not None and self._reference in OPEN_TRANSACTIONS:
+            return staging
+        if self._tablet.closed:
+            raise TabletClosed("the tablet is closed", advice="Tablet.open()")
+        if self._aborted_by is not None:
+            raise TransactionAborted(f"the transaction was aborted by {self._aborted_by}", intact="nothing was written")
+        if staging is not None:
+            raise TabletClosed("the transaction began before a fork, and belongs to the parent process")
+        raise InvalidArgument("a transaction can be used only inside its with block",
+                              advice="with tablet.transaction() as t:")
+
+    def __reduce__(self) -> NoReturn:
+        raise WrongType("a transaction cannot be pickled or copied")
+
+    def __repr__(self) -> str:
+        return f"<Transaction on tablet {self._tablet.tablet_id}, {'not open' if self._staging is None else 'open'}>"
+
+
+def _abort_dropped(staging: Staging, reference: weakref.ref[Transaction]) -> None:
+    """Let other writers continue after a transaction was garbage collected inside its block."""
+    if OPEN_TRANSACTIONS.pop(reference, None) is None:
+        return
+    try:
+        staging.close()
+    except CalledWithin:        # The collector has interrupted this thread inside the tablet.
+        start_thread(staging.close)
+    warnings.warn("a transaction was garbage collected before the end of its with block, and wrote nothing",
+                  ResourceWarning, stacklevel=1)
+
+
+def abort_transactions(tablet: Tablet) -> None:
+    """Abort the transactions that were begun through this object, because it is being closed."""
+    for reference in OPEN_TRANSACTIONS.copy():
+        if (transaction := reference()) is not None and transaction._tablet is tablet:
+            transaction._aborted_by = "the tablet's close()"
+            transaction._release()

@@ -1,0 +1,114 @@
+"""The archive of a shared log. One process at a time copies the segments, and the page tells the others how far it is.
+
+A process keeps that turn until it fails or closes the log, because the next one has to compare the log with the store.
+"""
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
+from kudu_storage.wal.archive.layout import timeline_name
+from kudu_storage.wal.archive.log_archive import LogArchive
+from kudu_storage.wal.archive_options import ArchiveOptions
+from kudu_storage.wal.options import OS, LogOptions
+from kudu_storage.wal.reader import Segment
+from kudu_storage.wal.shared.files import SharedFiles
+from kudu_storage.wal.shared.layout import Cell, Lock
+
+_SEQUENCE_BITS: Final = 40
+_HISTORIES: Final = 1 << 22
+
+
+class SharedLogArchive(LogArchive):
+    """A process that names no archive adopts the log's if it can. Otherwise it only keeps what is not archived."""
+
+    def __init__(self, files: SharedFiles, options: LogOptions, writer: LogWriter) -> None:
+        self._files, self._page = files, files.page
+        self._history, self._has_turn = files.page.history, False
+        own, shared = options.archive, files.settings.archive
+        assert shared is not None
+        # The files of another user would lock the others out of the archive.
+        if own is None and shared.is_adoptable and os.geteuid() == os.fstat(files.directory.lock.fd).st_uid:
+            with contextlib.suppress(MissingExtra):
+                own = ArchiveOptions.of(shared.name, shared.timeout_s)
+        self._can_archive = own is not None
+        super().__init__(own or ArchiveOptions(shared.name, shared.name, None, shared.timeout_s), files.directory,
+                         files.settings.header.tablet_id.decode("ascii", "replace"), writer,
+                         is_synced=options.durability != OS)
+
+    @property
+    def archived(self) -> int:
+        history, sequence = divmod(self._page.load(Cell.ARCHIVED), 1 << _SEQUENCE_BITS)
+        return sequence if history == self._page.history % _HISTORIES else 0
+
+    @archived.setter
+    def archived(self, sequence: int) -> None:
+        if self._has_turn:
+            self._page.store(Cell.ARCHIVED, self._history % _HISTORIES << _SEQUENCE_BITS | sequence)
+
+    def stats(self) -> dict[str, Any]:
+        number, archived_at_us = self._page.load(Cell.TIMELINE), self._page.load(Cell.ARCHIVED_AT_US)
+        return {**super().stats(), "timeline": timeline_name(self._tablet_id, number) if number else None,
+                "last_success": archived_at_us / 1e6 or None}
+
+    def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None:
+        if not self._can_archive:
+            raise InvalidArgument("the log was opened without an archive in this process", path=self._files.path,
+                                  advice="the same archive as in the other processes")
+        super().flush(timeout_s, began, sleep)
+
+    def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
+        """It leaves the work to another process that has the turn."""
+        return super().catch_up(patience_s, rolls=rolls) if self._take_turn() else None
+
+    def is_due(self, now: float) -> bool:
+        if self._failure is not None and self._progress()[0] <= self.archived and not self._has_turn:
+            self._note_success()        # of another process
+        return super().is_due(now) and not self._page.history & 1 and self._take_turn()
+
+    def work(self) -> None:
+        self._notice_history()
+        if not self._history & 1 and self._take_turn():
+            super().work()
+
+    def _take_turn(self) -> bool:
+        with self._lock:
+            if not self._has_turn and self._can_archive and self._files.locks.try_to_keep(Lock.ARCHIVE):
+                self._has_turn, self._timeline_generation = True, -1
+            return self._has_turn
+
+    def _notice_history(self) -> None:
+        """Another process may truncate the log at any time (archive/log_archive.A3)."""
+        with self._lock:
+            if self._history != (history := self._page.history) and self._generation >= 0:
+                self._history, self._generation = history, self._generation + 1
+
+    @contextlib.contextmanager
+    def _local_segment(self, generation: int, sequence: int) -> Iterator[Segment]:
+        with super()._local_segment(generation, sequence) as segment:
+            self._notice_history()
+            self._require_generation(generation)
+            yield segment
+
+    def _set_archived(self, generation: int, sequence: int) -> None:
+        self._notice_history()
+        super()._set_archived(generation, sequence)
+        if self._timeline is not None:
+            self._page.store(Cell.TIMELINE, self._timeline.number)
+
+    def _note_success(self) -> None:
+        super()._note_success()
+        if self._has_turn and self._last_success is not None:
+            self._page.store(Cell.ARCHIVED_AT_US, int(self._last_success * 1e6))
+
+    def _note_failure(self, cause: Exception) -> None:
+        if self._history != self._page.history:
+            return
+        super()._note_failure(cause)
+        with self._lock:
+            self._has_turn = False
+            self._files.locks.give_up(Lock.ARCHIVE)

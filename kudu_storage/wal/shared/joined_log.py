@@ -1,0 +1,282 @@
+"""A shared log within one process: a Log whose writer, anchors and consumers take the other processes into account."""
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import functools
+import importlib
+import os
+from collections.abc import Callable, Iterator
+from typing import Any, cast
+
+from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.wal.shared_writer import SharedWriter
+from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage.background.threads import is_background_thread, start_thread
+from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.sizes import whole_number
+from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory
+from kudu_storage.fs.files.byte_locks import is_locked
+from kudu_storage.process.process_end import Finalizer
+from kudu_storage.schema.schema import Schema
+from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.consumer_positions import ConsumerPositions
+from kudu_storage.wal.log import Log, checked_term, log_loss, no_space_to_truncate
+from kudu_storage.wal.log_gc import ClosedSegments, Collector
+from kudu_storage.wal.log_recovery import Recovered
+from kudu_storage.wal.options import FSYNC
+from kudu_storage.wal.retention import GcResult, SegmentFacts
+from kudu_storage.wal.segment_header import schema_fields
+from kudu_storage.wal.shared.anchors import SharedAnchorRecord, SharedAnchors
+from kudu_storage.wal.shared.append_thread import AppendThread
+from kudu_storage.wal.shared.files import Opening, SharedFiles
+from kudu_storage.wal.shared.layout import Cell, Lock
+from kudu_storage.wal.shared.locks import holder_of
+from kudu_storage.wal.shared.reading import SharedFollower, SharedReading
+from kudu_storage.wal.tail_reader import LogFollower
+
+
+class JoinedLog(Log):
+    """It belongs to the process that joined. Raises as Log.open()."""
+
+    _writer: SharedWriter
+    _reading: SharedReading
+
+    def __init__(self, opening: Opening) -> None:
+        self._files = files = SharedFiles(opening)
+        self._page, self._directory, self._disk = files.page, files.directory, files.disk
+        self._path, self._pid, self._options = files.path, os.getpid(), opening.options
+        self._archive = None
+        self._reported_failures = files.page.failures[0]
+        with contextlib.ExitStack() as undo:
+            undo.callback(files.close)
+            files.give_options()
+            self._writer = writer = _new_writer(files, opening)
+            undo.callback(writer.close, seal=False)
+            self._mutex = files.locks.mutex(Lock.RETENTION)
+            self._reading = SharedReading(files, writer, self._mutex)
+            self._recovered = files.first_recovery or Recovered((), MINIMUM_OPID, None, 0, 0)
+            self.anchors = SharedAnchors(files)
+            self._consumers = cast(ConsumerPositions, files.positions)
+            if files.settings.archive is not None:
+                module = importlib.import_module("kudu_storage.wal.shared.archive")
+                self._archive = module.SharedLogArchive(files, opening.options, writer)
+            append_thread = AppendThread(files, writer, self.anchors, opening.options.interval_s)
+            try:
+                append_thread.start()
+            except RuntimeError as error:
+                raise OutOfMemory(f"cannot start the thread of a shared log: {error}", path=self._path) from error
+            self._leave = functools.partial(_leave, self._pid, files, append_thread, self._reading, self._archive)
+            self._finalizer = Finalizer(self, _leave_quietly, writer, self._leave)
+            undo.pop_all()
+        self._start_serving()
+
+    def close(self) -> None:
+        if self._closed:
+            return
+        if os.getpid() == self._pid:
+            self._writer.wait_for_queue(refuses_more=True)
+        with uninterrupted:
+            if self._closed:
+                return
+            self._closed = True
+            self._finalizer.detach()
+            self._stop_gc.release()
+            if self._anchor_record is not None and os.getpid() == self._pid and self._directory.is_own:
+                self._anchor_record.close()
+            self._leave()
+        self._raise_if_lost()
+
+    # -- appending -----------------------------------------------------------------------------------------------------
+    def flush(self, timeout: float | None = None) -> None:
+        """It also waits for what other processes have written, so that `last` can be read afterwards."""
+        if self._options.durability == FSYNC:
+            self._writer.request_sync()
+        self._writer.flush(timeout)
+        self._raise_if_lost()
+
+    def sync(self) -> None:
+        self._require_open()
+        self._reading.consistently(super().sync)
+        self._raise_if_lost()
+
+    def _raise_if_lost(self) -> None:
+        self._writer.raise_if_lost()
+        (count, number), reported = self._page.failures, self._reported_failures
+        self._reported_failures = count
+        if count > reported and self._options.durability != FSYNC and os.getpid() == self._pid:
+            raise LogPoisoned(f"a sync of the shared log failed, so acknowledged entries may be lost: "
+                              f"{os.strerror(number)}", path=self._path,
+                              advice="check what the log has; a shared log recovers by itself")
+
+    def set_schema(self, schema: Schema, version: int) -> None:
+        self._require_open()
+        self._files.set_schema(schema_fields(schema, version))
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def term(self) -> int:
+        return self._page.tail["term"]
+
+    @term.setter
+    def term(self, value: int) -> None:
+        value = checked_term(value)
+        self._require_open()
+        self._writer.wait_for_queue()
+        with self._files.locks.holding(Lock.TAIL):
+            if value < (tail := self._page.tail)["term"]:
+                raise InvalidArgument(f"term {value} is below the log's term {tail['term']}")
+            self._page.publish({**tail, "term": value})
+
+    @property
+    def last(self) -> OpId:
+        self._require_open()
+        self._writer.wait_for_queue()
+        return self._last_written()
+
+    def _last_written(self) -> OpId:
+        tail = self._page.tail
+        return OpId(tail["last_term"], tail["last_index"])
+
+    @property
+    def may_have_lost_tail(self) -> bool:
+        return self._options.durability != FSYNC and not self._files.settings.was_closed
+
+    def stats(self) -> dict[str, Any]:
+        self._require_open()
+        fd = self._directory.lock.fd
+        writing = holder_of(fd, Lock.TAIL) if is_locked(fd, Lock.TAIL) else None
+        return {**super().stats(), "last": str(self._last_written()), "cut_bytes": self._files.settings.cut_bytes,
+                "sharing": {"processes": self._files.participants.pids(self._page), "writing": writing or None}}
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def get(self, index: int) -> Entry:
+        self._require_open()
+        return self._reading.consistently(functools.partial(super().get, index))
+
+    def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower:
+        return SharedFollower(self, from_index, timeout)
+
+    def _view(self) -> tuple[dict[str, Any], list[SegmentFacts]]:
+        self._require_own()
+        return self._reading.consistently(super()._view)
+
+    @property
+    def _closed_segments(self) -> ClosedSegments:       # type: ignore[override]
+        return self._reading.closed_segments
+
+    # -- consumers -----------------------------------------------------------------------------------------------------
+    def _consumer_position(self, name: str, from_index: int | None) -> int:
+        self._require_open()
+        self._require_directory()
+        return self._consumers.position(name, lambda: self._start(from_index, self._writer.written_index))
+
+    @contextlib.contextmanager
+    def _idle_consumer(self, name: str) -> Iterator[None]:
+        self._require_open()
+        with self._files.locks.holding(Lock.RETENTION), super()._idle_consumer(name):
+            yield
+
+    def _require_entry(self, index: int, timestamp: int) -> int:
+        self._require_open()
+        return self._reading.consistently(functools.partial(super()._require_entry, index, timestamp))
+
+    # -- keeping and collecting ----------------------------------------------------------------------------------------
+    @property
+    def _collector(self) -> Collector:      # type: ignore[override]
+        return _Collector(self.anchors, self._files.settings.retention, self._reading, self._disk,
+                          None if self._archive is None else self._archive.facts, self._files)
+
+    def gc(self) -> GcResult:
+        """It takes the lock only if there is something to remove, since every process may run it every second."""
+        self._require_open()
+        self._files.give_options()
+        if not (plan := self.gc_plan()).remove:
+            self._require_directory()
+            if self._archive is not None:
+                self._archive.hurry()
+            return GcResult(0, 0, plan.blocked_by, plan.keep)
+        with self._files.locks.holding(Lock.RETENTION):
+            self._require_directory()
+            self._files.remove_collected()
+            return super().gc()
+
+    def _record_anchors(self) -> None:
+        self._anchor_record = SharedAnchorRecord(self._files)
+
+    def truncate_after(self, index: int) -> None:
+        index = whole_number(index, "the index of an entry")
+        self._require_open()
+        self.flush()
+        with self._files.recovered(Lock.POSITIONS):
+            self._require_open()
+            self._require_directory()
+            if self._needs_truncation(index, self._page.tail["last_index"]):
+                with self._atomic_step():
+                    self._cut(index)
+
+    def _cut(self, index: int) -> None:
+        try:
+            self._files.truncate_after(index)
+        except OSError as error:
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                raise no_space_to_truncate(self._path, self._page.tail["last_index"]) from error
+            self._writer.poison(error.errno or errno.EIO)
+            raise self._writer.poisoned() from error
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Collector(Collector):
+    files: SharedFiles | None = None
+
+    def _remove(self, sequence: int, closed: ClosedSegments) -> None:
+        """Readers learn of it first, so that they do not take the missing file for a fault."""
+        assert self.files is not None
+        self.files.page.store(Cell.FIRST_SEQUENCE, sequence + 1)
+        Collector._remove(self, sequence, closed)
+
+
+def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
+    options, directory = opening.options, files.directory
+    before, after = files.settings.header.parts()
+    writer = SharedWriter(
+        files.path, header_before=before, header_after=after, durability=options.durability,
+        interval_s=options.interval_s, queued_bytes_max=options.queued_bytes_max,
+        cache_bytes_max=options.cache_bytes_max, lock=directory.identity, truncations=Truncations(files.page),
+        disk=files.disk, key=None if directory.key is None else directory.key.server_key)
+    writer.share(files.page, files.writer_fd, Cell.PARTICIPANT_COUNT, files.participants.number)
+    return writer
+
+
+def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: SharedReading,
+           archive: Archive | None) -> None:
+    with contextlib.ExitStack() as stack:
+        stack.callback(reading.close)
+        if pid != os.getpid():      # The fork has closed the rest.
+            return
+        stack.callback(files.close)
+        if archive is not None:
+            stack.callback(archive.close)
+        if reading.writer.waiters is not None:
+            stack.callback(reading.writer.waiters.close)
+        append_thread.leave()
+
+
+def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:
+    """Close a log that was left open, at interpreter exit or when it is garbage collected."""
+    def leave() -> None:
+        with uninterrupted:
+            try:
+                with interruptible:
+                    writer.wait_for_queue(refuses_more=True)
+            finally:
+                with contextlib.suppress(KuduStorageError):     # Callers that waited for these entries were notified.
+                    leave_now()
+                log_loss(writer)
+
+    if is_background_thread():      # It may be the append thread, which the queue waits for.
+        start_thread(leave)
+    else:
+        leave()

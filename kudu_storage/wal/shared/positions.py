@@ -1,0 +1,88 @@
+"""The positions of a shared log's consumers. Any process may write their files, so each use reads them again.
+
+The invariants are those of wal/consumer_positions.py. The holder of a consumer's turn is the only one that commits.
+"""
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.errors import DiskError, NotFound
+from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
+from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.number_file import NumberFile
+from kudu_storage.wal.shared.layout import Lock
+from kudu_storage.wal.shared.locks import Locks
+
+
+class SharedPositions:
+    """It has the methods of ConsumerPositions, and is thread-safe."""
+
+    def __init__(self, directory: str, disk: Disk, locks: Locks) -> None:
+        self._directory, self._disk, self._locks = directory, disk, locks
+        self._uncertain: set[str] = set()       # A commit has failed, so the file may not be durable.
+
+    def files(self) -> dict[str, NumberFile]:
+        return consumer_files(self._directory)
+
+    def position(self, name: str, first_position: Callable[[], int]) -> int:
+        if (file := self._read(name)).number:
+            self._make_durable(file)
+            return file.number
+        with self._locks.holding(Lock.RETENTION):
+            if not (file := self._read(name)).number:
+                file.write(first_position(), self._disk)
+            return file.number
+
+    def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:
+        with self._locks.holding(Lock.POSITIONS, is_shared=True):
+            if not is_current():
+                return False
+            file = self._existing(name)
+            if position > file.number or name in self._uncertain:
+                self._uncertain.add(name)
+                file.write(max(position, file.number), self._disk)
+                self._uncertain.discard(name)
+            return True
+
+    def reset(self, name: str, position: int) -> None:
+        """This and drop() need the lock RETENTION."""
+        self._existing(name).write(position, self._disk)
+
+    def drop(self, name: str) -> None:
+        self._disk.unlink(self._existing(name).path)
+        self._disk.sync_dir(self._directory)
+
+    def move_back(self, next_index: int) -> None:
+        """A failed commit may still reach the disk, but its position is in the page cache too."""
+        if any(file.number > next_index for file in self.files().values()):
+            with self._locks.holding(Lock.POSITIONS):
+                for file in self.files().values():
+                    if file.number > next_index:
+                        file.write(next_index, self._disk)
+
+    def make_durable(self) -> None:
+        """Sync the positions that were read before, since log GC is about to rely on them (consumer_positions.C1)."""
+        for file in self.files().values():
+            sync_file(file.path, self._disk)
+
+    def _make_durable(self, file: NumberFile) -> None:
+        """Its writer may have died before the sync."""
+        with contextlib.suppress(FileNotFoundError):
+            sync_file(file.path, self._disk)
+        self._disk.sync_dir(self._directory)
+
+    def _read(self, name: str) -> NumberFile:
+        path = consumer_path(self._directory, name)
+        try:
+            return NumberFile(path)
+        except OSError as error:
+            raise DiskError(f"cannot read the consumer's position: {error.strerror}", path=path) from error
+
+    def _existing(self, name: str) -> NumberFile:
+        if not (file := self._read(name)).number and not os.path.exists(file.path):
+            raise NotFound(f"the log has no consumer named {name!r}", path=self._directory,
+                           advice=", ".join(self.files()) or None)
+        return file

@@ -1,0 +1,98 @@
+"""Reads a shared log, whose files other processes change without this one's mutex.
+
+A reader takes no lock. It notes the page's version, and tries again if it meets an error and the version has changed.
+"""
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.common.opid import MINIMUM_OPID
+from kudu_storage.common.time_limits import limited
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.wal.log_gc import ClosedSegments
+from kudu_storage.wal.log_reader import LogReading, Place, View
+from kudu_storage.wal.log_recovery import Recovered
+from kudu_storage.wal.retention import SegmentFacts
+from kudu_storage.wal.shared.files import SharedFiles
+from kudu_storage.wal.shared.layout import Cell
+from kudu_storage.wal.tail_reader import LogFollower
+
+if TYPE_CHECKING:
+    from kudu_storage.wal.log import Log
+
+_T = TypeVar("_T")
+
+
+class SharedReading(LogReading):
+    """`closed_segments` are those of the version that `catch_up()` saw last."""
+
+    closed_segments: ClosedSegments
+
+    def __init__(self, files: SharedFiles, writer: LogWriter, mutex: AbstractContextManager[bool]) -> None:
+        super().__init__(files.path, writer, mutex, files.settings.header.tablet_id)
+        self._files, self._page = files, files.page
+        self._known = -1, 0
+
+    def catch_up(self) -> tuple[int, int]:
+        """Forget what other processes have removed or rewritten, and return the version. Raises as Log.open()."""
+        while (version := self._version()) != self._known:
+            history, first_sequence = version
+            if history & 1:
+                self._files.recover()
+                continue
+            with self._mutex:
+                if self._version() != version:
+                    continue
+                if history == self._known[0]:
+                    self.collected(self._page.load(Cell.ANCHOR_FLOOR))
+                    self.closed_segments.forget_below(first_sequence)
+                else:
+                    self.truncated()
+                    nothing = Recovered((), MINIMUM_OPID, None, first_sequence - 1, 0)
+                    self.closed_segments = ClosedSegments(nothing, self)
+                self._known = version
+        return version
+
+    def consistently(self, read: Callable[[], _T]) -> _T:
+        """Return the result of a call of `read` during which no process removed or rewrote a segment."""
+        while True:
+            version = self.catch_up()
+            try:
+                result = read()
+            except (KuduStorageError, OSError):
+                if self._version() == version:
+                    raise
+            else:
+                if self._version() == version:
+                    return result
+                if isinstance(result, Place):
+                    result.segment.close()
+
+    def locate(self, index: int, view: View) -> Place | None:
+        if self._page.history & 1:
+            view()      # It waits for the rewrite, within the reader's timeout.
+        return self.consistently(functools.partial(super().locate, index, view))
+
+    def _version(self) -> tuple[int, int]:
+        return self._page.history, self._page.load(Cell.FIRST_SEQUENCE)
+
+
+class SharedFollower(LogFollower):
+    """Its timeout also covers the wait for a process that is truncating or recovering the log."""
+
+    def _begin(self, log: Log) -> None:
+        with limited(self._timeout):
+            super()._begin(log)
+
+    def _view_of(self, log: Log) -> View:
+        timeout_s = self._timeout
+
+        def view() -> tuple[dict[str, Any], list[SegmentFacts]]:
+            with limited(timeout_s):
+                return log._view()
+
+        return view

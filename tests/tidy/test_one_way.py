@@ -1,0 +1,38 @@
+"""Each of these jobs has one implementation, which all other modules use."""
+from __future__ import annotations
+
+import re
+
+import pytest
+from tidy.sources import SOURCES, name_of
+
+# A job, the text that betrays another implementation, and the files that may have it.
+JOBS = {
+    "await blocking work: background/blocking.py": (
+        r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
+    "run hooks at a fork: process/forks.py": (r"register_at_fork\(", {
+        "process/forks.py",
+        "process/parent_sockets.py",            # It also acts before a fork.
+        "_native/base/uninterrupted.pyx"}),     # It keeps its own record of the main thread.
+    "keep a value for each process: process/forks.py": (
+        r"setdefault\(\s*os\.getpid\(\)|\[os\.getpid\(\)\]", set()),
+    "replace a file durably: fs/files/replacement.py": (r"(rename|os\.replace)\((self\._)?temporary", {
+        "fs/files/replacement.py",
+        "fs/files/output_file.py",                  # A user's file has the user's permissions, and no Disk.
+        "local_replica/copy/copied_files.py"}),     # It is written over many calls.
+    "sync a directory: Disk.sync_dir() or sync_path()": (r"def _?sync_dir(ectory)?\((?!self)", set()),
+    "parse a duration: common/times.py": (r"""["']min["']: *60""", {"common/times.py"}),
+    "print a time in UTC: common/times.py or hybrid_time.py": (
+        r"""fromtimestamp\(.*(%dT%H|isoformat)|replace\("\+00:00", "Z"\)""", {"common/times.py"}),
+    "parse or print a size: common/sizes.py": (r"""["']KiB["']|KMGTPE""", {
+        "common/sizes.py",
+        "cli/table.py"}),       # It prints sizes exactly as Kudu's tool does.
+    "count a noun: common/report_text.py": (r"def counted\(", {"common/report_text.py"}),
+}
+
+
+@pytest.mark.parametrize("job", JOBS)
+def test_a_job_has_one_implementation(job):
+    pattern, allowed = JOBS[job]
+    found = {name_of(path) for path in SOURCES if re.search(pattern, path.read_text())}
+    assert found == {f"kudu_storage/{name}" for name in allowed}

@@ -1,0 +1,134 @@
+"""What an AsyncTablet promises beyond the suite for all tables: it batches, keeps order, and never blocks the loop."""
+from __future__ import annotations
+
+import asyncio
+import gc
+import threading
+
+import pyarrow
+import pytest
+from support.waiting import WAIT_S
+
+from kudu_storage import AsyncTablet, Tablet, schema_of
+from kudu_storage.errors import (
+    InvalidArgument,
+    ReadOnly,
+    RowExists,
+    RowInvalid,
+    SchemaMismatch,
+    TabletClosed,
+    WaitTimeout,
+)
+
+SCHEMA = schema_of({"id": "int64 key", "n": "int64"})
+
+
+@pytest.fixture(params=["alone", "guest"])
+def tablet(request, tmp_path):
+    options = {"create": SCHEMA, "durability": "os", "shared": request.param == "guest"}
+    with Tablet.open(tmp_path, **options) as first:
+        if request.param == "alone":
+            yield first
+        else:
+            with Tablet.open(tmp_path, **options) as guest:
+                yield guest
+
+
+def test_concurrent_writes_share_log_entries_and_each_gets_its_own_outcome(tablet):
+    async def main():
+        table = AsyncTablet(tablet)
+        return await asyncio.gather(*(table.insert((key % 500, key)) for key in range(1000)),
+                                    table.increment(7, {"n": 1}), return_exceptions=True)
+
+    *outcomes, sums = asyncio.run(main())
+    assert outcomes[:500] == [None] * 500 and sums == {"n": 8}
+    assert [(type(error), error.key) for error in outcomes[500:]] == [(RowExists, {"id": key}) for key in range(500)]
+    assert tablet.log.last.index < 5
+
+
+def test_writes_that_wait_for_a_transaction_leave_the_loop_free_and_keep_their_order(tablet):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def hold():
+        with tablet.transaction():
+            has_begun.set()
+            may_end.wait(WAIT_S)
+
+    async def main():
+        table, holding = AsyncTablet(tablet), asyncio.create_task(asyncio.to_thread(hold))
+        await asyncio.to_thread(has_begun.wait, WAIT_S)
+        first = table.upsert((1, 1))
+        with pytest.raises(WaitTimeout, match="may still be applied"):
+            await table.upsert((1, 2), timeout="10ms")
+        table.upsert((1, 3)).cancel()
+        last = table.upsert((1, 4))
+        assert await table.get(1) is None and not first.done()
+        may_end.set()
+        await asyncio.gather(first, last, holding)
+
+    asyncio.run(main())
+    assert tablet.get(1) == (1, 4)
+
+
+def test_all_rows_of_a_request_fail_if_their_column_was_dropped_meanwhile(tablet):
+    async def main():
+        table = AsyncTablet(tablet)
+        writes = [table.insert((key, key)) for key in range(1500)]
+        alterer = tablet.new_table_alterer()
+        alterer.drop_column("n")
+        alterer.alter()
+        return await asyncio.gather(*writes, return_exceptions=True)
+
+    assert {type(outcome) for outcome in asyncio.run(main())} <= {RowInvalid, SchemaMismatch}
+    assert tablet.count() == 0
+
+
+def test_a_cancelled_read_loses_no_batch_and_a_failed_scan_never_looks_complete(tablet):
+    tablet.insert_arrow(pyarrow.table({"id": range(30), "n": range(30)}))
+
+    async def main():
+        table = AsyncTablet(tablet)
+        batches = table.scanner().set_batch_rows(10).ordered().xbatches()
+        cancelled = asyncio.ensure_future(anext(batches))
+        await asyncio.sleep(0)
+        cancelled.cancel()
+        assert [key async for batch in batches for key, _ in batch] == list(range(30))
+        failing = table.scanner().set_snapshot(1 << 63).xbatches()
+        for _ in range(2):
+            with pytest.raises(InvalidArgument):
+                await anext(failing)
+
+    asyncio.run(main())
+
+
+def test_closing_writes_the_queued_rows_and_a_table_serves_one_loop_after_another(tmp_path):
+    async def write_and_close():
+        table.insert((2, 2))
+        await table.close()
+        with pytest.raises(TabletClosed):
+            await table.insert((3, 3))
+
+    async def open_and_write():
+        opened = await AsyncTablet.open(tmp_path, create=SCHEMA)
+        await opened.insert((1, 1))
+        return opened
+
+    async def read():
+        async with AsyncTablet.open(tmp_path, read_only=True) as view:
+            with pytest.raises(ReadOnly):
+                await view.delete(1)
+            return await view.scanner().read_all_tuples()
+
+    table = asyncio.run(open_and_write())
+    asyncio.run(write_and_close())
+    assert asyncio.run(read()) == [(1, 1), (2, 2)]
+
+
+def test_a_dropped_table_unlocks_its_directory(tmp_path):
+    async def main():
+        await (await AsyncTablet.open(tmp_path, create=SCHEMA)).insert((1, 1))
+
+    asyncio.run(main())
+    gc.collect()
+    with Tablet.open(tmp_path) as tablet:
+        assert tablet.to_dicts() == [{"id": 1, "n": 1}]
