@@ -52,10 +52,15 @@ plugins:
 nav:
   - Overview: index.md
   - quickstart.md
-  - Use a cluster: [client.md, changes.md, lookups.md, deleting.md, conditional_writes.md, sql.md, sql_writes.md, sql_tables.md, sql_command.md, row_files.md, cluster.md, testing.md, spark.md, engines.md]
-  - Embed: [embedding.md, protocols.md, log.md, shared.md, recovery.md, replica.md, replica_on_disk.md,
-            replica_operations.md, rpc.md, web_servers.md]
-  - Operate: [operations.md, restarts.md, backup.md, backup_stores.md, retention.md, tserver.md, master.md, memory.md, rebalancing.md, repair.md, monitoring.md, metrics.md, security.md, privileges.md, certificates.md, encryption.md, scaling.md, commands.md, replay.md, tablet_copy.md]
+  - Embed a log or a table: [log.md, embedding.md, shared.md, web_servers.md, conditional_writes.md, protocols.md]
+  - Back up and rebuild: [recovery.md, replay.md, commands.md]
+  - Replicate a state machine: [replica.md, replica_on_disk.md, replica_operations.md, rpc.md]
+  - Run a cluster: [cluster.md, operations.md, restarts.md, monitoring.md, backup.md, repair.md]
+  - Use tables: [client.md, lookups.md, deleting.md, changes.md, row_files.md, sql.md, sql_writes.md, sql_tables.md, sql_command.md,
+                 testing.md, spark.md, engines.md]
+  - More about clusters: [tserver.md, master.md, memory.md, rebalancing.md, retention.md, backup_stores.md, tablet_copy.md, metrics.md, scaling.md]
+  - Security: [security.md, privileges.md, certificates.md, encryption.md]
+  - upgrading.md
   - Reference:
       - reference/client.md
       - reference/aio.md
@@ -70,7 +75,10 @@ nav:
       - reference/offline.md
       - reference/rpc.md
       - reference/errors.md
+      - reference/sql.md
+      - reference/commands.md
       - reference/flags.md
+      - reference/metrics.md
       - differences.md
       - glossary.md
       - benchmarks.md
@@ -85,6 +93,7 @@ nav:
       - internals/tablet.md
       - internals/replay.md
       - internals/backup.md
+      - internals/table_backup.md
       - internals/raft.md
       - internals/fast_path.md
       - internals/transport.md

@@ -80,7 +80,11 @@ def kudu_session_cluster(_kudu_clusters: Clusters) -> LocalCluster:
 
 @pytest.fixture
 def kudu_table(kudu_cluster: LocalCluster, request: pytest.FixtureRequest) -> Iterator[Callable[..., Table]]:
-    """Makes tables that are dropped after the test: kudu_table({"id": "int64 key", "v": "string"}, buckets=2)."""
+    """Makes tables that are dropped after the test: kudu_table({"id": "int64 key", "v": "string"}, buckets=2).
+
+    The columns are a dict as for schema_of(), or a Schema. `buckets` is the number of hash partitions of the key. The
+    other arguments are `name`, `replicas` and `partitioning`. A table that has taken the name is dropped too.
+    """
     from kudu_servers.local.fixtures import table_maker
 
     yield from table_maker(kudu_cluster, request.node.name)

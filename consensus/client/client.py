@@ -35,7 +35,10 @@ class ReplicaClient(AdminCalls):
     """Sends requests to a group of `RaftReplica`s. `consensus.connect()` creates it.
 
     Any number of threads, greenlets and event loops may share it, and a forked child may use it too. It is a context
-    manager, for `with` and for `async with`.
+    manager, for `with` and for `async with`. In a member's own event loop, use `apropose()` and `aquery()`.
+
+    An exception of the state machine arrives with its attributes, and with its class if this process has imported that.
+    Otherwise it has the nearest base class. A client that is in use learns of new members within ten seconds.
     """
 
     def __init__(self, peers: Mapping[str, str], group: str, tls: Tls | None = None) -> None:

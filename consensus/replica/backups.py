@@ -88,7 +88,8 @@ def restore(backup: str | os.PathLike[str], dir: str | os.PathLike[str], *, me: 
             backup_key: bytes | None = None) -> Backup:
     """Create the directory of one member of a new group from a backup. Do so for each of its initial members.
 
-    The group keeps its name, but its members may have other names and addresses.
+    The group keeps its name, but its members may have other names and addresses. It starts only when all of them have
+    the same backup.
 
     Args:
         backup: The directory that a client's `backup()` has written.

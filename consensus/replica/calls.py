@@ -83,7 +83,8 @@ class ReplicaCalls(ReplicaBase):
     async def propose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:
         """Replicate an operation, apply it, and return the result of the state machine's `apply()`.
 
-        An exception raised by `apply()` is raised here.
+        An exception raised by `apply()` is raised here. If the replica loses its leadership, the call keeps waiting,
+        because the operation may still be committed.
 
         Args:
             payload: The operation, as bytes.
@@ -91,9 +92,11 @@ class ReplicaCalls(ReplicaBase):
 
         Raises:
             NotLeader: This replica is not the leader. The operation was not applied.
-            Aborted: The operation was not applied and never will be.
+            Aborted: The operation was not applied and never will be: a leadership transfer is in progress, or the
+                operation `replaced_by` was committed at its index.
             ProposalsFull: Too many proposals are in flight. The operation was not applied.
-            Timeout: The operation may have been applied, or may still be.
+            Timeout: The operation may have been applied, or may still be. It is also raised if the replica fails or is
+                closed while the proposal is in flight.
             InvalidArgument: The payload is too large.
             RequestDenied: A voter's `code_version` is too low. The operation was not applied.
             ReplicaFailed: The replica stopped after a failure.
@@ -125,7 +128,8 @@ class ReplicaCalls(ReplicaBase):
         """Wait until the state machine has applied everything that was acknowledged before this call.
 
         A read of the state machine is then linearizable. The leader confirms its leadership with a majority and relies
-        on no clock. A majority has also applied those operations, with the same outcomes.
+        on no clock. A majority has also applied those operations, with the same outcomes. The state may already have
+        newer successes that are not compared yet; `query()` waits for those too.
 
         Args:
             timeout: Seconds to wait, or None to wait indefinitely.

@@ -121,7 +121,8 @@ class RaftReplica(ReplicaCalls):
             transport: The transport to the peers. By default, Kudu RPC at the address of `me`.
             durability: When the log is synced: "fsync", "os" or "interval:50ms". With anything weaker than "fsync", a
                 machine crash can break the group's guarantees.
-            timing: The heartbeat interval and election timeout, which must be the same for all members.
+            timing: The heartbeat interval and election timeout, which must be the same for all members. The default is
+                `consensus.raft.Timing(election_timeout_us=1_300_000, commit_delay_us=2_000)`.
             segment_size: The size of a log segment.
             cache_size: The size of the log cache.
             snapshot_every: Take a snapshot after this many bytes of log, if the state machine supports snapshots.

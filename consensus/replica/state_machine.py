@@ -42,7 +42,9 @@ class StateMachine:
     """The base class of a replicated state machine.
 
     Override `apply()`, and optionally `snapshot()`, `restore()` and `query()`. Each of them may return a coroutine, as
-    an `async def` does. Except for that of `query()`, it is awaited before the next operation is applied.
+    an `async def` does. Except for that of `query()`, it is awaited before the next operation is applied. A future
+    that `apply()` returns is its result, and is not awaited. `apply()` and `snapshot()` get `WithinStateMachine` if
+    they wait for their own replica, but `apply()` may `submit()` a follow-up operation.
     """
 
     code_version: int = 0
@@ -75,7 +77,8 @@ class StateMachine:
         """Return a hash of the entire state, as bytes, a string or a number. A client's `check()` compares them.
 
         It is called between two operations, and may return a coroutine. Equal states must have equal hashes in all
-        processes, so do not use `hash()` or the order of a set.
+        processes, so do not use `hash()` or the order of a set. An initial member whose hash differs from the
+        majority's stops before the first operation.
         """
         return None
 
@@ -83,7 +86,7 @@ class StateMachine:
         """Return the lowest `code_version` that can apply this operation. The leader calls it for each proposal.
 
         If a voter has a lower one, the proposal raises `RequestDenied`. For an operation that this code does not know,
-        return more than its own `code_version`.
+        return more than its own `code_version`. A voter that is down counts with the version that it had last.
         """
         return 0
 
@@ -91,7 +94,10 @@ class StateMachine:
         """Return whether this error of `apply()` is the operation's result, which the members then compare.
 
         Otherwise this member stops, and applies the operation again at its next start. By default that is the case for
-        errors of the machine, such as a full or failing disk, a lack of memory or a broken connection.
+        errors of the machine: `MemoryError`; the disk errors of a `Log` or `Tablet`; an `OSError` of a full or failing
+        disk, of exhausted memory or descriptors, or of the network; SQLite's errors for a database that is full,
+        locked, read-only, corrupt or unreadable; and any exception raised while one of these was handled, except with
+        `from None`. The proposer then gets `Timeout`, and the other members apply the operation.
         """
         return is_deterministic(error)
 

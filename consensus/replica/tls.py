@@ -40,7 +40,10 @@ _log = logging.getLogger(__name__)
 class Tls:
     """The certificates for mutual TLS, for `RaftReplica(tls=)` and `consensus.connect(tls=)`.
 
-    To renew a certificate, replace its files. New connections use them without a restart.
+    To renew a certificate, replace its files. New connections use them without a restart: a member reads them every
+    five seconds, and a client when it is refused. Files that cannot be used are logged, and the earlier ones stay in
+    use. That includes a member's certificate that its own `ca` file does not verify. A member warns before its
+    certificate or that of its CA expires.
     """
 
     def __init__(self, *, certificate: str | os.PathLike[str], key: str | os.PathLike[str],

@@ -77,6 +77,8 @@ class Server(ABC):
     def pages(self) -> Any:
         """Return the web pages and metrics as an ASGI app, which another app can mount.
 
+        It works under any prefix, in the server's event loop or another asyncio loop.
+
         Raises:
             InvalidArgument: The server has not been started.
             MissingExtra: The extra `pages` is not installed.

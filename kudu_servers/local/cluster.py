@@ -41,12 +41,13 @@ class LocalCluster:
     It runs within a `with` block, or from `start()` to `close()`, and never outlives this process.
 
     Args:
-        tservers: Number of tablet servers. With fewer than three, tables have one replica by default.
-        masters: Number of masters.
+        tservers: Number of tablet servers, at most 100. With fewer than three, tables have one replica by default.
+        masters: Number of masters, at most 7.
         folder: Directory that keeps the data, so that a later cluster can reuse it. Default: a temporary directory.
         temp_root: Where to create that temporary directory.
         engine: "ours", or "real" for Apache Kudu's binaries in KUDU_BIN_DIR or on the PATH.
-        flags: Flags for all servers: a dict, or strings such as "--name=value".
+        flags: Flags for all servers: a dict, or strings such as "--name=value". They cannot change addresses or
+            `fs_wal_dir`. By default, the servers reserve 1% of the disk, but at most 64 MiB.
         master_flags: Additional flags for the masters.
         tserver_flags: Additional flags for the tablet servers.
         base_port: RPC port of the first master; the other servers use the following ports. 0 picks free ports.

@@ -39,6 +39,7 @@ class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.
 
     An instance can be started only once. To restart the master, create a new one with the same directories.
+    It treats its process as a `TabletServer` does, and logs to `consensus.master`.
 
     Args:
         *arguments: Flags as on the command line of `kudu-storage master run`.

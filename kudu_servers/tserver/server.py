@@ -65,6 +65,9 @@ class TabletServer(Server):
 
     An instance can be started only once. To restart the server, create a new one with the same directories.
 
+    The server installs no signal handlers, and changes neither the umask nor the limit on open files. It logs to the
+    loggers `consensus.*`, such as `consensus.tserver`, and the storage below it to `kudu_storage.*`.
+
     Args:
         *arguments: Flags as on the command line of `kudu-storage tserver run`.
         disk: The file system layer that all writes go through. Tests use it to inject faults.

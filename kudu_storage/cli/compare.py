@@ -40,7 +40,9 @@ def compare(folders: tuple[str, ...], tablet: str | None, at: int | None, histor
     """Compare the rows of a tablet's replicas and report the first row that differs.
 
     Each DIR is the directory of a stopped server or of an embedded tablet. If the data directories are elsewhere, list
-    them after commas: WAL_DIR,DATA_DIR,DATA_DIR. Everything is opened read-only.
+    them after commas: WAL_DIR,DATA_DIR,DATA_DIR. Everything is opened read-only. Columns that differ between the
+    replicas are listed and left out. Consecutive differing rows are reported as one range, of at most 1000 rows. The
+    checksums are those of `cluster ksck --checksum_scan`.
     """
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.replay.comparison import compare_replicas

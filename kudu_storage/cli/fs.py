@@ -124,7 +124,12 @@ def owner(directory: str, form: str) -> None:
               help="Ignored; accepted for compatibility with the kudu tool. The block manager is detected.")
 def check(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, repair: bool, force: bool,
           block_manager: str) -> None:
-    """Check for missing, orphaned and malformed blocks, and for leftovers of crashes."""
+    """Check for missing, orphaned and malformed blocks, and for leftovers of crashes.
+
+    Like Kudu's tool, it reads neither the contents of blocks nor logs and consensus metadata. --repair also rewrites
+    corrupt records that no tablet needs. It deletes nothing if it finds a log without a superblock, an unreadable
+    superblock, missing blocks, or another root whose superblocks reference the blocks.
+    """
     from kudu_storage.cli.output import ByteExactOutput
     from kudu_storage.fs.file_system import check_file_system
 

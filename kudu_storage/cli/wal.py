@@ -100,7 +100,10 @@ def dump(path: str, print_entries: str, print_meta: bool, truncate_data: int) ->
 @_REPORT
 @with_file_keys
 def verify(path: str, report: str) -> None:
-    """Read a log directory or one segment to the end and report all corruption."""
+    """Read a log directory or one segment to the end and report all corruption.
+
+    It cannot see a missing first or last segment, or a changed schema in a segment's header, which has no checksum.
+    """
     from kudu_storage.wal.tools.verify import verify as run
 
     require_log_key(path)

@@ -60,7 +60,11 @@ _closing: set[asyncio.Task[None]] = set()
 
 @unlisted("row_writers")
 class Client(BaseClient):
-    """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close()."""
+    """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close().
+
+    On another loop it raises WrongLoop until it is closed and started again. Paused scans stay alive only while the
+    loop runs. It uses the loop's timers, so freezegun needs `real_asyncio=True`.
+    """
 
     def __init__(self, masters: str | Iterable[str], *, admin_timeout: float = 30.0, rpc_timeout: float = 10.0,
                  write_timeout: float = 30.0, **access: Any) -> None:

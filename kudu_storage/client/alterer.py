@@ -237,7 +237,10 @@ class TableAlterer(TableChanges):
         self._table = table
 
     def alter(self) -> Table:
-        """Apply the alterations, and return the table opened with its new schema."""
+        """Apply the alterations, and return the table opened with its new schema.
+
+        If the response is lost, the call may raise even though the table was altered. Open the table again then.
+        """
         self._require_changes()
         return self._table.client.alter_table(self._table, self.put)
 

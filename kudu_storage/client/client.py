@@ -70,6 +70,9 @@ Tablet = TokenTablet
 class Client(BaseClient):
     """A synchronous client for a Kudu cluster. It can be shared between threads, as can its tables and sessions.
 
+    A forked child may use it, and its sessions start empty. So may `atexit` functions and signal handlers, but a
+    `__del__` method that runs in the middle of a call gets CalledWithin. It works under gevent and freezegun.
+
     Args:
         addr_or_addrs: The `host:port` addresses of the masters.
         admin_timeout_ms: The timeout for creating, altering and opening tables. The default is 30 seconds.
@@ -194,9 +197,12 @@ class Client(BaseClient):
                      extra_configs: Mapping[str, str] | None = None) -> None:
         """Create a table, and wait until its tablets have leaders.
 
+        If the response is lost, the call succeeds only if the table has changed as requested since the call began, as
+        do delete_table() and recall_table(). Two clients that create the same table at that moment may both succeed.
+
         Args:
             table_name: The name of the table.
-            schema: The table's schema, from `schema_builder()`.
+            schema: The table's schema, from `schema_of()` or `schema_builder()`.
             partitioning: The table's hash and range partitioning.
             n_replicas: The replication factor. The default is the master's setting.
             owner: The table's owner. The default is the current user.

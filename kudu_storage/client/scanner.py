@@ -187,7 +187,8 @@ class BaseScanner(ScanSettings[_Table]):
     def ordered(self, *, descending: bool = False) -> Self:
         """Like set_fault_tolerant(). With `descending`, the same rows come in the opposite order.
 
-        A descending scan raises KuduNotSupported at a server of Apache Kudu, or of kudu-storage before 0.4.
+        With set_limit(), a descending scan reads only the end of a key range.
+        It raises KuduNotSupported at a server of Apache Kudu, or of kudu-storage before 0.4.
         """
         return self.set_fault_tolerant()._set(descending=bool(descending))
 
@@ -231,7 +232,9 @@ class BaseScanner(ScanSettings[_Table]):
 class Scanner(BaseScanner["Table"]):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
-    The first read opens the scanner; its settings cannot change after that.
+    The first read opens the scanner; its settings cannot change after that. A snapshot or read-your-writes scan leaves
+    a replica that has not caught up. Scans include another client's new range partition after at most a second. If a
+    predicate's column was dropped and added again with another type, the scan fails; open the table again.
     """
 
     def __init__(self, table: Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:

@@ -120,6 +120,9 @@ class Session:
 
     In the flush mode "manual", operations are buffered until flush(). In "sync", apply() writes each operation before
     it returns. In "background", the session flushes by itself as the buffer fills or time passes.
+
+    When the program or a `multiprocessing` worker exits, a background session is flushed and its errors are logged.
+    A manual session only logs the number of its unsent operations.
     """
 
     def __init__(self, client: Client, flush_mode: str | int = "manual", timeout_ms: int = 5000, *,

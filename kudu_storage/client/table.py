@@ -37,7 +37,10 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
     """An open table, created by Client.table(). Open it again to see later alterations.
 
     `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID
-    where it is loaded, with the same client settings.
+    where it is loaded, with the same client settings, except a JWT.
+
+    A cell above the servers' `--max_cell_size_bytes` fails only its row; the client rejects cells above 32 MiB. With a
+    non-unique key, inserts ignore a frame's `auto_incrementing_id`, and the other operations require it.
 
     Each `timeout` is 30 seconds by default, and `on_error` is "collect". A failure of the cluster raises KuduBadStatus.
     """

@@ -58,7 +58,11 @@ class BaseScanToken(Generic[_Table]):
 
 
 class ScanToken(BaseScanToken["Table"]):
-    """The part of a scan that reads one tablet. It can be pickled or serialized for another process."""
+    """The part of a scan that reads one tablet. It can be pickled or serialized for another process.
+
+    An unpickled token connects with the settings of the client that built it. A JWT is never pickled, so a worker that
+    needs one connects by itself and passes the result of serialize() to Client.deserialize_token_into_scanner().
+    """
 
     def into_kudu_scanner(self) -> Scanner:
         """Return a scanner for this token."""

@@ -50,6 +50,8 @@ _log = logging.getLogger(__name__)
 class Directories(metaclass=UnlistedInClass):
     """The tables in the directories of stopped or running servers, or of embedded tablets. It only reads.
 
+    Warnings go to the logger `kudu_storage.directories`.
+
     Args:
         *directories: The WAL, metadata and data directories of tablet servers and masters, in any order, or
             directories that hold them.

@@ -155,6 +155,8 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                shared: bool = False, timeout: float | None = None, **options: Any) -> Tablet:
         """Durably create a table of one tablet, and open it. Formats a Kudu file system first if there is none.
 
+        A Kudu master's limits apply: 300 columns, 256 bytes for a name or a comment, and 16 MiB for a block.
+
         Args:
             path: The WAL root: a directory that is empty, does not exist, or holds a file system without that table.
             schema: The table's schema, from `schema_of()` or `schema_builder()`.
@@ -220,8 +222,8 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             key (bytes): 32 secret bytes with which new directories are encrypted. All their tablets then need them.
             maintenance (str): With "background", the maintenance manager runs flushes, compactions and log GC, and
                 writers wait when the memory budget is exhausted. With "manual", nothing runs by itself.
-            block_cache_size (int | str): The capacity of the block cache.
-            rowset_size (int | str): The approximate size of a new rowset's files.
+            block_cache_size (int | str): The capacity of the block cache; 256 MiB by default.
+            rowset_size (int | str): The approximate size of a new rowset's files; 32 MiB by default.
             history_seconds (int): The `--tablet_history_max_age_sec` of the server that made the tablet, which no
                 file records; -1 means forever. A table's own setting takes precedence, with a warning; see
                 `set_history_seconds()`. Without either, snapshots go back as far as the files allow, and no history is
@@ -229,7 +231,9 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             max_cell_size (int | str): The limit for a cell of a new row; 64 KiB by default, as on a server.
             max_key_size (int | str): The limit for an encoded primary key; 16 KiB by default, as on a server.
             ttl (tuple): A time column and an age, such as `("seen", "30d")`. Older rows are deleted in the background
-                and by `expire_rows()`. It is not stored, so pass it each time.
+                and by `expire_rows()`. It is not stored, so pass it each time. The column is a timestamp, or a date,
+                which counts from the end of its day in UTC. NULL never expires. With an age of 0, the column is each
+                row's deadline. `stats()["ttl"]` has the counts and the last error.
             version_column (str): The column by which late or repeated upserts are ignored. A new table stores it, and
                 an existing one must already have it; see the alterer's `set_version_column()`.
 
@@ -558,6 +562,8 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                 t.increment(2, {"balance": 10})
 
         The end of the block writes everything durably and atomically. An exception inside it writes nothing.
+        Schema changes and expiry wait for the block too. Within it, this thread's other writes to the tablet, and its
+        `flush()`, `compact()` and `alter()`, raise CalledWithin. After a fork, the transaction stays the parent's.
 
         Args:
             timeout: Seconds that the start of the block waits for other writers; None means no limit.

@@ -13,6 +13,7 @@ __all__ = ["read_key_file", "readable_with"]
 def readable_with(key: bytes) -> AbstractContextManager[None]:
     """Within a `with` block, let functions without a `key` argument, such as `replay()`, read encrypted directories.
 
-    It applies to all threads, and it does not encrypt new directories.
+    It applies to all threads, and it does not encrypt new directories. A server key that was unlocked stays in the
+    memory of the process until that ends.
     """
     return offered(ClusterKey(key))

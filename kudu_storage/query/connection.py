@@ -112,6 +112,9 @@ class SqlConnection:
     connection for another thread. Errors in SQL and failed scans are raised as `duckdb.Error`, and a statement that
     would ignore Kudu's tables, such as `EXPORT DATABASE`, as `Unsupported`. A write to one of them raises `ReadOnly`,
     unless the connection was made with `writable=True`.
+
+    It is not an instance of DuckDB's class, and does not look for tables among Python's variables. A temporary table
+    hides a Kudu table of the same name that is created later. After a fork, open a new connection.
     """
 
     def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False,

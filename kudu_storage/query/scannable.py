@@ -49,6 +49,9 @@ class Scannable(metaclass=UnlistedInClass):
     def to_dataset(self, *, strings_as_binary: bool = False) -> Any:
         """Return a pyarrow.dataset.Dataset that reads lazily, with projections and most filters pushed down.
 
+        It has a fragment for each tablet, and those of a cluster can be sent to other processes with their snapshot.
+        Functions that read from C++, such as `write_dataset()`, need its `scanner()`, which can be read once.
+
         Args:
             strings_as_binary: Read STRING and VARCHAR columns as binary, so that they need not be UTF-8.
 

@@ -31,6 +31,9 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
 
         kudu_storage.rebuild("backups/shop", "restored", archive="s3://backups/shop", at=before_the_mistake)
 
+    The rows that changed since the backup are held in memory, and remote segments are downloaded beside `out`. If
+    several histories in the archive continue the backup, the error lists their directories: pass one as `archive`.
+
     Args:
         source: A backup, the directory of tablets or of a log, or segments that go back to a tablet's first operation.
         out: A directory that is empty or does not exist. Tablets can also be added to one that has others.

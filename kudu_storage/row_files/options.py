@@ -35,8 +35,10 @@ class ReadOptions:
         decimal: The decimal mark, "." or ",".
         dates: The order of day, month and year: "dmy", "mdy" or "ymd".
         century: The first year of the range that two-digit years fall in: 1950 means 1950 to 2049.
-        zone: The time zone of timestamps that have none, such as "Europe/Berlin" or "+01:00".
-        epoch: The unit of numbers in timestamp columns, counted from 1970: "s", "ms", "us" or "ns".
+        zone: The time zone of timestamps that have none, such as "Europe/Berlin" or "+01:00". Local times that a
+            clock change skipped or repeated are rejected.
+        epoch: The unit of numbers in timestamp and date columns, counted from 1970: "s", "ms", "us" or "ns". For a
+            date, the number must fall on midnight UTC. Like `zone`, it also applies to Parquet and Arrow files.
         null: Words that mean NULL, in string columns too. Pass () if no word means NULL in string columns.
         empty: What an empty field of a string column means, quoted or not: "null" or "text".
         binary: The encoding of binary values: "base64", "hex", or "text" for the field's own bytes.

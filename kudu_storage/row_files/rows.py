@@ -195,6 +195,17 @@ def open_rows(path: str | os.PathLike[str], schema: Schema, *, format: Format | 
               options: ReadOptions | None = None) -> RowsFromFile:
     """Open a row file for a table, to pass to `apply_arrow()` or a similar method.
 
+    Opening reads the first MiB, and continues while a column is ambiguous or has not appeared in any JSON object. For a
+    pipe, an ambiguity is reported at once. The header must be within the first 100 lines, a row can have 16 MiB, and a
+    number 1,200 digits. Dates outside the years 1 to 9999 need Parquet or Arrow; such timestamps may also be in JSON.
+
+    A JSON number in a date column is the first that fits of a date such as 20261231, a midnight in the unit of `epoch`,
+    and days since 1970. In a timestamp column it is microseconds since 1970, but one that could be seconds or
+    milliseconds requires `epoch`, and one that could be a date requires `epoch` or `dates="ymd"`.
+
+    A directory's files are read in order of their names, and must all be Parquet. A column that a file lacks is NULL,
+    and so is the partition value `__HIVE_DEFAULT_PARTITION__`.
+
     Args:
         path: A file, which may be compressed with gzip, bzip2 or xz; a pipe, which can be read once; or a directory of
             Parquet files.

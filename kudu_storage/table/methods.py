@@ -170,7 +170,10 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
         return self._change(lambda schema: RowChange.deleting(schema, where), timeout)
 
     def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
-        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`.
+
+        Key columns and immutable columns cannot be updated.
+        """
         return self._change(lambda schema: RowChange.updating(schema, where, values), timeout)
 
     def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:

@@ -121,7 +121,11 @@ def predicates_in(given: object) -> Iterator[Predicate]:
 
 
 class Column:
-    """A column of a table. Comparing it with a value (`==`, `<`, `<=`, `>`, `>=`) creates a Predicate."""
+    """A column of a table. Comparing it with a value (`==`, `<`, `<=`, `>`, `>=`) creates a Predicate.
+
+    `!=` works only on a bool column, with `""`, or with the minimum or maximum of an integer type. NULL and NaN match
+    no comparison. `and`, `or`, `not` and chained comparisons raise an error, because Python would drop a condition.
+    """
 
     __hash__ = None     # type: ignore[assignment]      # == makes a predicate
 

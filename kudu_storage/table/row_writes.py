@@ -163,6 +163,9 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
     def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> _Sums:
         """Atomically add to columns of one row. The result has their new values by name. NULL counts as 0.
 
+        Reading a row takes longer with each change until a flush or compaction. Consecutive increments avoid that
+        read unless another write comes between them, so give a very hot counter a tablet of its own.
+
         Args:
             key: The primary key, as for `get()`.
             amounts: What to add to integer, decimal or floating-point columns, by name. An amount may be negative.

@@ -94,7 +94,10 @@ _T = TypeVar("_T")
 
 @unlisted("anchors")
 class Log(LogConsumers, LogAppender):
-    """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`."""
+    """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`.
+
+    Unless it is shared, it belongs to the process that opened it: in a forked child, its methods raise LogClosed.
+    """
 
     def __init__(self, directory: LogDirectory, options: LogOptions, header: SegmentHeader, recovered: Recovered,
                  writer: LogWriter) -> None:

@@ -31,6 +31,8 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.engines import find_engine
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/operations.md").read_text()
+REFERENCE = (Path(__file__).resolve().parents[2] / "docs/reference/metrics.md").read_text()
+RESPONSES = REFERENCE.partition("\n## Responding to alerts\n")[2].partition("\n## ")[0]
 FILES = dict(re.findall(r"^```ini\n# (\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))
 
 
@@ -113,14 +115,14 @@ def test_each_script_has_a_test():
 
 def test_each_alert_has_its_entry():
     alerts = re.findall(r"- alert: (\w+)", succeeds("monitoring", "alerts"))
-    assert alerts and re.findall(r"^\| `(Kudu\w+)` \| \S", PAGE, re.MULTILINE) == alerts
+    assert alerts and re.findall(r"^\| `(Kudu\w+)` \| \S", RESPONSES, re.MULTILINE) == alerts
 
 
 def test_the_flags_that_the_text_names_exist():
     known = "".join(succeeds(*command.split(), "--help") for command in ("master run", "tserver run", "tserver list",
                                                                          "table backup", "table restore",
                                                                          "cluster ok_to_stop"))
-    named = set(re.findall(r"`(--\w+)", PAGE))
+    named = set(re.findall(r"`(--\w+)", PAGE + RESPONSES))
     assert named and named <= set(re.findall(r"--\w+", known))
 
 

@@ -97,7 +97,8 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
          sections: str, tables: str, tablets: str, truncate_server_csv_length: int) -> None:
     """Check the health of a cluster's servers, tables and tablets, and with --checksum_scan its data.
 
-    The exit code is 0 if the cluster is healthy and 1 otherwise.
+    The exit code is 0 if the cluster is healthy and 1 otherwise. The tablet servers' clocks must be within 10 s of each
+    other.
     """
     from kudu_storage.admin.checksums import ChecksumSettings
     from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL

@@ -33,6 +33,11 @@ def doctor(masters: tuple[Address, ...], connection: Connection, check_locations
 
     A cluster is healthy if ksck finds no error, clients can write and read every tablet, and all replicas and masters
     keep up with their leaders. The exit code is then 0, even with warnings, and 1 otherwise.
+
+    Soft-deleted tables count too. Each leader is sent a write without columns, which it rejects and Kudu's servers log,
+    and each voter is scanned for one row. An unhealthy tablet gets 3 s to recover, and a failed probe is repeated for
+    10 s, or four Raft heartbeats if that is longer. A Kudu master that is cut off may be noticed only after 30 s. The
+    printed commands are quoted for a POSIX shell; names with control characters need bash or zsh.
     """
     from kudu_storage.admin.doctor.diagnosis import diagnose
     from kudu_storage.admin.doctor.examination import examine

@@ -27,7 +27,11 @@ def moves() -> None:
               help="Format of the table.")
 @with_connection
 def list_moves(masters: tuple[Address, ...], connection: Connection, form: str) -> None:
-    """List the replicas that are being moved or re-replicated, with the progress of their tablet copies."""
+    """List the replicas that are being moved or re-replicated, with the progress of their tablet copies.
+
+    A move is WAITING for a target, COPYING, or EVICTING its source. A tablet that lacks a replica is REPLICATING. Only
+    the first two stages can be cancelled. The exit code is 1 if an unavailable tablet's moves are not known.
+    """
     from kudu_storage.admin.disk_usage import size_of
     from kudu_storage.admin.moves import moves_in_flight
     from kudu_storage.admin.rebalancer import inspect
@@ -61,7 +65,8 @@ def cancel(masters: tuple[Address, ...], tablets: tuple[str, ...], connection: C
     """Cancel the moves of these tablets, so that their replicas stay where they are.
 
     The command that began a move stops when it is cancelled. Re-replication is never cancelled. The exit code is 1 if a
-    move could not be cancelled.
+    move could not be cancelled. An unknown ID cancels nothing. Kudu's servers finish the tablet copy before they delete
+    it. Masters that rebalance automatically begin new moves.
     """
     from kudu_storage.admin.moves import cancel_moves, moves_in_flight
     from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically

@@ -18,7 +18,11 @@ if TYPE_CHECKING:
 @click.option("--dry_run", is_flag=True, help="Print the result without transferring any leadership.")
 @with_connection
 def rebalance_leaders_command(masters: tuple[Address, ...], connection: Connection, dry_run: bool) -> None:
-    """Spread the leaders of each table evenly over the tablet servers that have its replicas. No data is copied."""
+    """Spread the leaders of each table evenly over the tablet servers that have its replicas. No data is copied.
+
+    Servers that are down, quiescing or in maintenance mode get no leaders. Tablets that have no leader or are adding a
+    replica are skipped.
+    """
     from kudu_storage.admin.leader_rebalancer import rebalance_leaders
 
     print_balance(connection.run(masters, lambda cluster: rebalance_leaders(

@@ -117,7 +117,8 @@ def restore(directory: str, masters: tuple[Address, ...], table_name: str | None
             keys: Keys, connection: Connection) -> None:
     """Create a table from its backups in DIR, which `table backup` or Kudu's backup job wrote.
 
-    The table appears under its name only when it is complete.
+    The table appears under its name only when it is complete. In --at, a date alone means the start of that day. A time
+    without a zone is in UTC, and is refused if it would mean another backup as a local time.
     """
     from kudu_storage.backup.layout import time_text
     from kudu_storage.backup.restoring import restore_chain

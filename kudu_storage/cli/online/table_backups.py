@@ -77,7 +77,9 @@ def list_(directory: str, patterns: str, form: str, keys: Keys) -> None:
 def verify(directory: str, patterns: str, keys: Keys) -> None:
     """Read all backups in DIR, and exit with 1 unless each can be restored.
 
-    This compares each file with its checksum, decodes its rows, and follows each chain to its full backup.
+    This compares each file with its checksum, decodes its rows, and follows each chain to its full backup. A backup is
+    ok, corrupt or unfinished, needs a key that was not given, or has a broken chain. A renamed table goes by its last
+    name.
     """
     from kudu_storage.backup.inventory import State, examine, tables_in
     from kudu_storage.fs.object_stores.paths import root_of
@@ -118,7 +120,9 @@ def expire(directory: str, patterns: str, keep_full: int | None, within_s: float
     """Delete the backups in DIR that neither --keep_full nor --keep_within keeps.
 
     A table's newest backup is always kept, and so is each one that a kept backup needs. Nothing is deleted of a table
-    if one of its kept backups cannot be restored.
+    if one of its kept backups cannot be restored. The same holds if a newer backup is unfinished, or a copy of the
+    table's directory lies beside it; the exit code is then 1. Only the key of the kept backups is needed. If a backup
+    is a symbolic link, only the link is deleted.
     """
     from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
     from kudu_storage.backup.inventory import tables_in
@@ -156,7 +160,10 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
     """Check that each table of the cluster has a backup in DIR that its next backup can continue.
 
     Exits with 1 if a table has no backup, the next one would be refused, or the user may not see all tables. Otherwise
-    it exits with 4 if a chain will outlive its table's history within --margin.
+    it exits with 4 if a chain will outlive its table's history within --margin. The margin must be shorter than the
+    history minus the interval between backups. After the history is raised, the warning can come early. The check needs
+    the backups' key and the privilege select, and cannot tell what Ranger hides. It skips kudu_storage_copies and
+    incomplete restores.
     """
     from kudu_storage.admin.internal_tables import is_internal
     from kudu_storage.backup.checking import Check, Hidden, hidden_tables

@@ -31,7 +31,8 @@ def compare(masters: tuple[Address, ...], table_name: str, target_masters: tuple
     """Compare the columns, ranges and rows of a TABLE with those of a copy, and exit with 1 if they differ.
 
     A standby of `table copy --follow` is compared with the source as of its checkpoint, so both may be in use. Other
-    tables are compared as they are now.
+    tables are compared as they are now. The command names the ranges that differ, but not the rows. Hash partitions,
+    defaults and the tables' configuration are not compared.
     """
     from kudu_storage.backup.comparing import compare_tables
     from kudu_storage.backup.rows import RowCount

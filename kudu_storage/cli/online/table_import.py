@@ -42,6 +42,9 @@ def import_(masters: tuple[Address, ...], table_name: str, file: Path, connectio
 
     FILE may also be a directory of Parquet files, as Spark writes it. The detected format is printed first. The exit
     code is 0 if all rows were written and 1 otherwise; the output says which rows failed.
+
+    With a non-unique primary key, rows get new auto-incrementing ids, as in `table copy`, unless they are upserted. A
+    dry run checks values, range partitions and cell sizes; if it may not read a server's limit, it assumes the default.
     """
     from kudu_storage.cli.file_rows import in_flags, read_options, show_reading
     from kudu_storage.client.dry_run import destination_of

@@ -33,6 +33,10 @@ def apply_range_policy(masters: tuple[Address, ...], table_name: str, allow_gaps
 
     Run it regularly for a table of a Kudu cluster. The masters of this package do the same by themselves for a table
     with the configuration property kudu_storage.ranges.unit.
+
+    If a kept period or the one before has no range, it drops none and exits with 1. If all clocks jump by no more than
+    --ahead periods and one, they leave no such gap, and ranges are dropped that much early. An interrupted run can be
+    repeated.
     """
     from kudu_storage.admin.policy_run import apply_policy
     from kudu_storage.admin.ranges.policy import PREFIX, parse_policy

@@ -72,7 +72,8 @@ def sql(source: str, query: str | None, scripts: Sequence[BinaryIO], writable: b
     holds them.
 
     Without QUERY or -f, statements are read from standard input, or at a prompt if that is a terminal. The exit code is
-    1 if a statement fails or has row errors.
+    1 if a statement fails or has row errors, 2 for wrong arguments, and 3 if the masters cannot be reached. Row counts
+    and the first ten row errors go to standard error.
     """
     from kudu_storage.cli.sql.prompt import run_prompt
     from kudu_storage.cli.sql.script_text import lines_of, read_lines

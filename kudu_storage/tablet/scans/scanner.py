@@ -229,7 +229,12 @@ class ScanSettings:
 
 
 class Scanner(ScanSettings):
-    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot."""
+    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot.
+
+    The first read opens it too. Iteration and the methods that return all rows give the same rows each time, whereas
+    `next_batch()` and `xbatches()` continue where they stopped. On Ctrl-C, `pyarrow.table(scanner)` raises OSError,
+    because Arrow's stream interface carries only an error's text; `to_arrow()` raises KeyboardInterrupt.
+    """
 
     def __init__(self, opener: ScanOpener, timeout: float | None = None) -> None:
         super().__init__(opener, timeout)

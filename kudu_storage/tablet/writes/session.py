@@ -80,7 +80,15 @@ class _Sent:
 
 
 class Session(NewOperations[WriteOperation]):
-    """A write session, which batches row operations and reports their errors. Use `Tablet.new_session()`."""
+    """A write session, which batches row operations and reports their errors. Use `Tablet.new_session()`.
+
+    In the mode "manual", `apply()` only buffers. In "sync" it writes and waits, and in "background" it sends each full
+    batch of 1 MiB. Threads may share a session.
+
+    Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
+    exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
+    are discarded, and a warning gives their number.
+    """
 
     def __init__(self, leader: AnyLeader, *, flush_mode: str = "manual", timeout: float | None = None,
                  buffer_size: int | str = 64 * MIB, error_limit: int = 1000, flush_interval: float = 1.0) -> None:

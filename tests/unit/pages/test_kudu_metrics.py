@@ -43,7 +43,7 @@ def test_a_single_duration_is_exact_even_beyond_the_buckets(seconds):
 
 
 def test_the_manual_names_every_metric():
-    manual = (Path(__file__).resolve().parents[3] / "docs/metrics.md").read_text()
+    manual = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
     assert not [name for names in DEFINITIONS.values() for name in names
                 if f"`{name}" not in manual and not name.startswith("merged")]
 

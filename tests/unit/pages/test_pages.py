@@ -203,7 +203,7 @@ async def test_open_and_finished_scans_and_what_maintenance_did_are_listed(tmp_p
 
 
 def test_the_manual_names_every_metric():
-    lines = (ROOT / "docs/monitoring.md").read_text().splitlines()
+    lines = (ROOT / "docs/reference/metrics.md").read_text().splitlines()
     for kind, names in HELP.items():
         (line,) = [line for line in lines if line.startswith(f"| `kudu_{kind}_`")]
         assert not [name for name in names if f"`{name}`" not in line]

@@ -139,7 +139,7 @@ def read_snapshot(user: User, table: Table, handle: kudu.Table, earlier: Snapsho
             read = replace(read, snapshot=timestamp)
         if earlier is None:
             table.snapshots.append(Snapshot(timestamp, dict(rows), taken_s))
-        elif clocks_were_right(user.run):       # docs/tserver.md makes this exception
+        elif clocks_were_right(user.run):       # docs/internals/tserver.md makes this exception
             table.check_snapshot(earlier, dict(rows))
             user.run.counts["snapshots read again"] += 1
         check_rows(user, table, read, ["key", "value"], rows)
