@@ -19,13 +19,12 @@ _MASTER_PORT: Final = 7051
 _POLL_S: Final = 0.5
 _SNIPPET: Final = """\
 import kudu_storage.client as kudu
+from kudu_storage import schema_of
 client = kudu.connect("{masters}")
-builder = kudu.schema_builder()
-builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
-builder.add_column("name", kudu.string)
-client.create_table("people", builder.build(), kudu.Partitioning().add_hash_partitions("id", 2))
+schema = schema_of({{"id": "int64 key", "name": "string"}})
+client.create_table("people", schema, kudu.Partitioning().add_hash_partitions("id", 2))
 people = client.table("people")
-client.new_session("sync").apply(people.new_insert({{"id": 1, "name": "Ada"}}))
+people.insert({{"id": 1, "name": "Ada"}})
 print(people.scanner().read_all_tuples())
 """
 _with_engine = click.option("--engine", type=click.Choice(["ours", "real"]), default="ours", show_default=True,

@@ -13,8 +13,8 @@ def run(arguments: tuple[str, ...]) -> None:
     """Run a tablet server in the foreground, until SIGTERM or Ctrl-C.
 
     The server accepts the flags of kudu-tserver. An unknown flag is ignored with a warning. A flag that requires an
-    unsupported feature, or looks like a misspelled security flag, is an error. Write a flag as --name=value,
-    -name value, --name or --noname; the last value wins. --fromenv=name reads the variable FLAGS_name.
+    unsupported feature, or looks like a misspelled security flag, is an error. Flags have the spellings of gflags, and
+    the last value wins. --fromenv=name reads the variable FLAGS_name.
 
     A second signal exits at once, which loses no acknowledged write. SIGHUP reopens the file in --log_dir and reloads
     certificates, but not flags. The exit code is 0 after a signal, and 1 if the server cannot start or continue. The

@@ -38,6 +38,7 @@ from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
@@ -78,6 +79,8 @@ class Client(BaseClient):
             **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates` and
                 `sasl_protocol_name`, as for the synchronous client.
         """
+        admin_timeout, rpc_timeout, write_timeout = (
+            duration_seconds(given) or given for given in (admin_timeout, rpc_timeout, write_timeout))
         super().__init__(SynchronousClient, masters, admin_timeout, rpc_timeout, **access)
         self.write_timeout = write_timeout
         """The time limit for writing one row, in seconds."""

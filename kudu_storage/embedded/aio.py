@@ -10,10 +10,13 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import in_thread, to_the_end
+from kudu_storage.common.arguments import seconds
+from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.read_api import column_of
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import WaitTimeout, WrongType
+from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods
@@ -41,14 +44,14 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
     Each loop, and each method that reads rows, is a scan of its own.
     """
 
-    def __init__(self, tablet: Tablet) -> None:
+    def __init__(self, tablet: Tablet, threads: Threads) -> None:
         super().__init__(tablet._scan_opener(), None)
-        self._tablet = tablet
+        self._tablet, self._threads = tablet, threads
 
     async def count(self) -> int:
         """Return the number of rows."""
         open_scan = self._opening()
-        return await in_thread(lambda: open_scan().count())
+        return await self._threads.read(lambda: open_scan().count())
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Batch]) -> _Batches[_Batch]:
         open_scan = self._opening()
@@ -56,7 +59,7 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
         def batches() -> Iterator[_Batch]:
             yield from map(made_of, iter(open_scan().reading().take, None))
 
-        return _Batches(batches())
+        return _Batches(batches(), self._threads)
 
     def _opening(self) -> Callable[[], OpenScan]:
         """Return a function that opens a scan with the present settings."""
@@ -69,15 +72,15 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
 class _Batches(Generic[_Batch]):
     """Fetches each batch in a thread. The scan's files are released with the last reference to its iterator."""
 
-    def __init__(self, batches: Iterator[_Batch]) -> None:
-        self._batches = batches
+    def __init__(self, batches: Iterator[_Batch], threads: Threads) -> None:
+        self._batches, self._threads = batches, threads
         self._next: asyncio.Future[_Batch | None] | None = None     # It is kept after an error or a cancellation.
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> _Batch:
-        fetching = self._next = self._next or in_thread(next, self._batches, None)
+        fetching = self._next = self._next or self._threads.read(next, self._batches, None)
         batch = await asyncio.shield(fetching)
         if self._next is not fetching:      # Another task has taken it.
             return await anext(self)
@@ -96,7 +99,8 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         async with AsyncTablet.open("data", create=schema) as table:
             await table.insert({"id": 1, "name": "one"})
 
-    The writes of concurrent tasks share log entries and syncs. A cancelled or timed-out write may still be applied.
+    The writes of concurrent tasks share log entries and syncs. A cancelled or timed-out write may still be applied,
+    but not after a later one.
 
     Args:
         tablet: An open tablet, shared or not, which threads may go on using.
@@ -108,6 +112,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         self.blocking = tablet
         """The tablet itself. Call its other methods, such as `transaction()`, in `asyncio.to_thread()`."""
         self._row_writers: dict[asyncio.AbstractEventLoop, RowWriter] = {}
+        self._threads = PerProcess(Threads)
 
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, **options: Any) -> _Opening:
@@ -115,15 +120,17 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         return _Opening(lambda: cls(Tablet.open(path, tablet_id, **options)))
 
     async def close(self) -> None:
-        """Write the rows that this event loop has queued, and close the tablet."""
+        """Write the rows that this event loop has queued, and close the tablet. It is closed even if cancelled."""
         await self.__aexit__(None)
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        await self._row_writer().flush()
-        await in_thread(self.blocking.__exit__, kind, None, None)
+        try:
+            await self._row_writer().flush()
+        finally:
+            await to_the_end(self.blocking.__exit__, kind, None, None, executor=self._threads.get().writers)
 
     @property
     def name(self) -> str:
@@ -145,14 +152,21 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
     # -- reading -------------------------------------------------------------------------------------------------------
     def scanner(self) -> AsyncScanner:
         """Return a new scanner."""
-        return AsyncScanner(self.blocking)
+        return AsyncScanner(self.blocking, self._threads.get())
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
         """Return the tablet's change stream for `async for`, as `Tablet.changes()` does."""
         return self.blocking.changes(since, follow=follow, timeout=timeout)
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
-        return await in_thread(lambda: self.blocking.get_many(keys, at=at, timeout=timeout))
+        timeout_s = seconds(timeout)
+        reading = self._threads.get().read(lambda: self.blocking.get_many(keys, at=at, timeout=timeout_s))
+        try:
+            return await asyncio.wait_for(reading, timeout_s)
+        except WaitTimeout:
+            raise
+        except TimeoutError:
+            raise WaitTimeout(f"the lookup did not complete within {timeout_s:g} s") from None
 
     def _scan_keys(self, change: RowChange, timeout: float | None) -> _Batches[ColumnBlock]:
         return self.scan(change.predicates, change.key_names)._limited(timeout)._batches(lambda block: block)
@@ -170,16 +184,18 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         return self.blocking._new_batch(schema)
 
     def _row_writer(self) -> RowWriter:
-        loop, tablet = asyncio.get_running_loop(), self.blocking
+        loop = asyncio.get_running_loop()
         if (writer := self._row_writers.get(loop)) is None:
             for other in [other for other in list(self._row_writers) if other.is_closed()]:
                 self._row_writers.pop(other, None)
-            writer = self._row_writers[loop] = RowWriter(
-                tablet._new_batch, functools.partial(in_thread, tablet._write_operations), _timed_out)
+            tablet, threads = self.blocking, self._threads.get()
+            writer = self._row_writers[loop] = RowWriter(tablet._new_batch, lambda operations, timeout_s: threads.write(
+                lambda _: tablet._write_operations(operations, timeout_s), timeout_s), _timed_out)
         return writer
 
     async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
-        return await in_thread(self.blocking._write_arrow, data, op, timeout, error_limit)
+        return await self._threads.get().write(
+            functools.partial(self.blocking._write_arrow, data, op, timeout, error_limit), seconds(timeout))
 
 
 def _timed_out(timeout_s: float) -> WaitTimeout:

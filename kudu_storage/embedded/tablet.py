@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import importlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -547,9 +547,11 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                 transaction.apply(operation)
         return {}
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int,
+                     is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
         return write_arrow(self._writer(), data, text(op, "op", '"upsert", "insert" and the like'),
-                           timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"))
+                           timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"),
+                           is_cancelled=is_cancelled)
 
     def _scan_keys(self, change: RowChange, timeout: float | None) -> Scanner:
         return self.scan(change.predicates, change.key_names)

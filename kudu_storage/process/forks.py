@@ -41,6 +41,10 @@ class PerProcess(Generic[_T]):
         pid = os.getpid()
         return self._values[pid] if pid in self._values else self._values.setdefault(pid, self._create())
 
+    def inherited(self) -> list[_T]:
+        """Return the values of this process's ancestors."""
+        return [value for pid, value in list(self._values.items()) if pid != os.getpid()]
+
     def drop(self) -> None:
         """Release this process's value, if it has one."""
         self._values.pop(os.getpid(), None)

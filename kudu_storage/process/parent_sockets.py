@@ -12,18 +12,17 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 
-from kudu_storage.process.forks import PerProcess, after_fork_in_child, notice_fork
+from kudu_storage.process.forks import PerProcess, after_fork_in_child
 from kudu_storage.process.weak_members import WeakMembers
 
 _Socket = TypeVar("_Socket", bound=_socket.socket)
-_sockets: WeakMembers[_socket.socket] = WeakMembers()
+_sockets: PerProcess[WeakMembers[_socket.socket]] = PerProcess(WeakMembers)
 _forking = PerProcess(_thread.RLock)        # No thread forks between the creation of a socket and its entry.
 
 
 def keep_from_children(sock: _socket.socket) -> None:
     """Let each child of a later fork find an unconnected socket in this one's place."""
-    notice_fork()       # A later notice would take this socket for the parent's.
-    _sockets.add(sock)
+    _sockets.get().add(sock)
 
 
 def own_socket(create: Callable[[], _Socket]) -> _Socket:
@@ -34,11 +33,12 @@ def own_socket(create: Callable[[], _Socket]) -> _Socket:
 
 
 def _replace_in_child() -> None:
-    for sock in _sockets:
-        _sockets.discard(sock)
-        if sock.fileno() >= 0:
-            with contextlib.suppress(OSError), contextlib.closing(_socket.socket(_socket.AF_UNIX)) as unconnected:
-                os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)
+    for inherited in _sockets.inherited():
+        for sock in inherited:
+            inherited.discard(sock)
+            if sock.fileno() >= 0:
+                with contextlib.suppress(OSError), contextlib.closing(_socket.socket(_socket.AF_UNIX)) as unconnected:
+                    os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)
 
 
 os.register_at_fork(before=lambda: _forking.get().acquire(), after_in_parent=lambda: _forking.get().release())

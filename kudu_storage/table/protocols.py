@@ -203,76 +203,166 @@ class AsyncScannerProtocol(_ScanSettings, Protocol):
     """A scan for asyncio. Each loop, and each method that reads rows, is a scan of its own."""
 
     def __aiter__(self) -> AsyncIterator[ScanResult]: ...
-    def xbatches(self) -> AsyncIterator[list[tuple[Any, ...]]]: ...
-    async def count(self) -> int: ...
-    async def read_all_tuples(self) -> list[tuple[Any, ...]]: ...
-    async def to_arrow(self) -> ScanResult: ...
-    async def to_dicts(self) -> list[dict[str, Any]]: ...
-    async def to_polars(self) -> Any: ...
+
+    def xbatches(self) -> AsyncIterator[list[tuple[Any, ...]]]:
+        """Iterate over the rows in batches, each a list of tuples."""
+
+    async def count(self) -> int:
+        """Return the number of rows."""
+
+    async def read_all_tuples(self) -> list[tuple[Any, ...]]:
+        """Return all rows as a list of tuples."""
+
+    async def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+
+    async def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+
+    async def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+
     async def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
-                        dtype_backend: DtypeBackend | None = None) -> Any: ...
+                        dtype_backend: DtypeBackend | None = None) -> Any:
+        """Return all rows as a pandas.DataFrame, as a blocking scanner does."""
 
 
 class _AnyTable(Protocol[_Done, _Sums, _Scanner]):
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The table's name."""
+
     @property
-    def schema(self) -> Schema: ...
+    def schema(self) -> Schema:
+        """The table's schema."""
+
     def __getitem__(self, column: str | int, /) -> Column: ...
 
-    def scanner(self) -> _Scanner: ...
-    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> _Scanner: ...
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = ...) -> Any: ...
+    def scanner(self) -> _Scanner:
+        """Return a new scanner."""
 
-    def insert(self, record: Record, *, timeout: float = ...) -> _Done: ...
-    def upsert(self, record: Record, *, timeout: float = ...) -> _Done: ...
-    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done: ...
-    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done: ...
-    def insert_ignore(self, record: Record, *, timeout: float = ...) -> _Done: ...
-    def upsert_ignore(self, record: Record, *, timeout: float = ...) -> _Done: ...
-    def update_ignore(self, record: Record, *, timeout: float = ...) -> _Done: ...
-    def delete_ignore(self, record: Any, *, timeout: float = ...) -> _Done: ...
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float = ...) -> _Sums: ...
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> _Scanner:
+        """Create and configure a scanner in one step."""
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = ...) -> Any:
+        """Return the table's change stream."""
+
+    def insert(self, record: Record, *, timeout: float = ...) -> _Done:
+        """Insert one row."""
+
+    def upsert(self, record: Record, *, timeout: float = ...) -> _Done:
+        """Insert one row, or update it if the key exists."""
+
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done:
+        """Set the given columns of the row that has the record's key."""
+
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done:
+        """Delete one row, given its key as for `get()`."""
+
+    def insert_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+        """Insert one row unless its key exists."""
+
+    def upsert_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+        """Upsert one row, but leave the immutable columns of an existing row unchanged."""
+
+    def update_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+        """Update one row if its key exists."""
+
+    def delete_ignore(self, record: Any, *, timeout: float = ...) -> _Done:
+        """Delete one row if its key exists."""
+
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float = ...) -> _Sums:
+        """Atomically add to columns of one row."""
 
 
 @runtime_checkable
 class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     """A `Tablet`, shared or not, or a table of the blocking client. `Tablet` documents the methods.
 
-    The defaults of `on_error` differ, so the protocol requires it.
+    It has the methods that all of these have, for rows, frames, scans, sessions and change streams. The defaults of
+    `on_error` differ, so the protocol requires it.
     """
 
-    def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None: ...
-    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]: ...
-    def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool: ...
-    def count(self, at: At = None) -> int: ...
-    def to_arrow(self) -> ScanResult: ...
-    def to_dicts(self) -> list[dict[str, Any]]: ...
-    def to_polars(self) -> Any: ...
-    def to_pandas(self) -> Any: ...
+    def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None:
+        """Return the row with this primary key, or None."""
+
+    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]:
+        """Return a row or None for each key, in the order given."""
+
+    def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool:
+        """Return whether a row with this primary key exists."""
+
+    def count(self, at: At = None) -> int:
+        """Return the number of rows."""
+
+    def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+
+    def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+
+    def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
 
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: float = ...,
-                    error_limit: int = ...) -> WriteReport: ...
-    def insert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any: ...
-    def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any: ...
-    def delete_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any: ...
-    def delete_where(self, where: Predicates, *, timeout: float = ...) -> int: ...
-    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int: ...
-    def atomic_batch(self, *, timeout: float = ...) -> AtomicBatch: ...
+                    error_limit: int = ...) -> WriteReport:
+        """Apply one operation for each row of a data frame or Arrow stream."""
 
-    def new_session(self, flush_mode: str = "manual") -> SessionProtocol: ...
-    def new_insert(self, record: Record = None) -> Any: ...
-    def new_upsert(self, record: Record = None) -> Any: ...
-    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Any: ...
-    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Any: ...
-    def new_insert_ignore(self, record: Record = None) -> Any: ...
-    def new_upsert_ignore(self, record: Record = None) -> Any: ...
-    def new_update_ignore(self, record: Record = None) -> Any: ...
-    def new_delete_ignore(self, record: Record = None) -> Any: ...
+    def insert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+        """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
 
-    def scan_polars(self, *, strings_as_binary: bool = False) -> Any: ...
-    def to_dataset(self, *, strings_as_binary: bool = False) -> Any: ...
+    def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+        """Upsert rows."""
+
+    def delete_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+        """Delete rows by key."""
+
+    def delete_where(self, where: Predicates, *, timeout: float = ...) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number."""
+
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int:
+        """Set columns of the matching rows to the values of a dict by column name."""
+
+    def atomic_batch(self, *, timeout: float = ...) -> AtomicBatch:
+        """Return a batch whose operations on one tablet are applied together or not at all."""
+
+    def new_session(self, flush_mode: str = "manual") -> SessionProtocol:
+        """Return a session, which batches operations."""
+
+    def new_insert(self, record: Record = None) -> Any:
+        """Return an INSERT operation for a session."""
+
+    def new_upsert(self, record: Record = None) -> Any:
+        """Return an UPSERT operation, which inserts the row or updates the existing one."""
+
+    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Any:
+        """Return an UPDATE operation, which fails if the key does not exist."""
+
+    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Any:
+        """Return a DELETE operation, which fails if the key does not exist."""
+
+    def new_insert_ignore(self, record: Record = None) -> Any:
+        """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
+
+    def new_upsert_ignore(self, record: Record = None) -> Any:
+        """Return an UPSERT_IGNORE operation: an upsert that leaves immutable columns of an existing row unchanged."""
+
+    def new_update_ignore(self, record: Record = None) -> Any:
+        """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
+
+    def new_delete_ignore(self, record: Record = None) -> Any:
+        """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
+
+    def scan_polars(self, *, strings_as_binary: bool = False) -> Any:
+        """Return a polars.LazyFrame."""
+
+    def to_dataset(self, *, strings_as_binary: bool = False) -> Any:
+        """Return a pyarrow.dataset.Dataset that reads lazily, with projections and most filters pushed down."""
+
     def __arrow_c_stream__(self, requested_schema: object = None) -> object: ...
 
 
@@ -280,23 +370,51 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
 class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], AsyncScannerProtocol], Protocol):
     """An `AsyncTablet`, or a table of the asyncio client. It needs no sessions, because it batches rows by itself."""
 
-    async def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None: ...
-    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]: ...
-    async def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool: ...
-    async def count(self, at: At = None) -> int: ...
-    async def to_arrow(self) -> ScanResult: ...
-    async def to_dicts(self) -> list[dict[str, Any]]: ...
-    async def to_polars(self) -> Any: ...
-    async def to_pandas(self) -> Any: ...
+    async def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None:
+        """Return the row with this primary key, or None."""
+
+    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]:
+        """Return a row or None for each key, in the order given."""
+
+    async def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool:
+        """Return whether a row with this primary key exists."""
+
+    async def count(self, at: At = None) -> int:
+        """Return the number of rows."""
+
+    async def to_arrow(self) -> ScanResult:
+        """Return all rows in memory, in a form that any Arrow library can read."""
+
+    async def to_dicts(self) -> list[dict[str, Any]]:
+        """Return all rows as dicts by column name."""
+
+    async def to_polars(self) -> Any:
+        """Return all rows as a polars.DataFrame."""
+
+    async def to_pandas(self) -> Any:
+        """Return all rows as a pandas.DataFrame."""
 
     async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: float = ...,
-                          error_limit: int = ...) -> WriteReport: ...
+                          error_limit: int = ...) -> WriteReport:
+        """Apply one operation for each row of a data frame or Arrow stream."""
+
     async def insert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
-                           error_limit: int = ...) -> Any: ...
+                           error_limit: int = ...) -> Any:
+        """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
+
     async def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
-                           error_limit: int = ...) -> Any: ...
+                           error_limit: int = ...) -> Any:
+        """Upsert rows."""
+
     async def delete_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
-                           error_limit: int = ...) -> Any: ...
-    async def delete_where(self, where: Predicates, *, timeout: float = ...) -> int: ...
-    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int: ...
-    def atomic_batch(self, *, timeout: float = ...) -> AsyncAtomicBatch: ...
+                           error_limit: int = ...) -> Any:
+        """Delete rows by key."""
+
+    async def delete_where(self, where: Predicates, *, timeout: float = ...) -> int:
+        """Delete the rows that match the predicates at a snapshot, and return their number."""
+
+    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int:
+        """Set columns of the matching rows to the values of a dict by column name."""
+
+    def atomic_batch(self, *, timeout: float = ...) -> AsyncAtomicBatch:
+        """Return a batch whose operations on one tablet are applied together or not at all."""

@@ -27,7 +27,8 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None) -> S
         schema_of({"id": "int64 key", "name": "string not null", "price": "decimal(9, 2)"})
         schema_of(frame, primary_key=["host", "at"])
 
-    For encodings, defaults and comments, use `schema_builder()`.
+    The types are bool, int8, int16, int32, int64, float, double, decimal(P, S), string, varchar(N), binary, date and
+    timestamp, which Kudu calls unixtime_micros. For encodings, defaults and comments, use `schema_builder()`.
 
     Args:
         columns: The types by column name, each with an optional `key` or `not null`. Or an Arrow schema, or a table or
@@ -52,7 +53,8 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None) -> S
                                   advice='"int64 key", "string", "varchar(20) not null", "decimal(9, 2)"')
         size, scale = (None if digits is None else int(digits) for digits in found.group(2, 3))
         length, precision = (size, None) if found[1] == "varchar" else (None, size)
-        builder.add_column(name, found[1], nullable=found[4] is None and name not in keys, length=length,
+        kind = "unixtime_micros" if found[1] == "timestamp" else found[1]
+        builder.add_column(name, kind, nullable=found[4] is None and name not in keys, length=length,
                            precision=precision, scale=scale)
         if found[4] == "key":
             marked.append(name)

@@ -20,6 +20,7 @@ def entries_in(directory, key):
         return {entry.index: bytes(entry) for entry in log.read()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("durability", "key"), [
     ("fsync", None), ("os", None), pytest.param("fsync", b"k" * 32, marks=pytest.mark.slow, id="encrypted")])
 def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, durability, key):

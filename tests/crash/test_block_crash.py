@@ -116,6 +116,7 @@ def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Count
         each_state(CrashedDirectory(script.root / "data", calls[:made], start), fates(made, states_per_call), check)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["log", "file"])
 @pytest.mark.parametrize("run", ["creating", "deleting", "rewriting"])
 @pytest.mark.sampled
@@ -137,6 +138,7 @@ def test_a_block_refused_by_a_full_disk_never_reappears_with_other_bytes(tmp_pat
     crash_everywhere(script, start, counts, tries(1))
 
 
+@pytest.mark.slow
 def test_a_crash_while_repairing_loses_nothing(tmp_path: Path, counts: Counts) -> None:
     """The states that a first crash left are opened on a recording disk, and that opening crashes again."""
     (root,) = data_roots(tmp_path)

@@ -24,6 +24,7 @@ from kudu_storage.keys.rotation import JOURNAL, rotate_key
 from kudu_storage.wal.tools.verify import verify
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO])
 def test_a_log_uses_no_keystream_twice_whichever_write_fails(error: int, tmp_path: Path) -> None:
     for attempt in itertools.count(1):
@@ -62,6 +63,7 @@ def test_a_torn_log_opens_on_a_full_disk_and_gets_its_footer_later(tmp_path: Pat
     assert not verify(path).problems
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO])
 def test_containers_use_no_keystream_twice_whichever_write_fails(error: int, tmp_path: Path) -> None:
     for attempt in itertools.count(1):

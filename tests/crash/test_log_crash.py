@@ -133,6 +133,7 @@ def crash_everywhere(script: LogScript, counts: Counts, states_per_call: int, st
         each_state(CrashedDirectory(script.path, calls[:made], start), fates(made, states_per_call), check)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("codec", ["none", "lz4", "zlib"])
 @pytest.mark.parametrize("run", list(RUNS))
 def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_path: Path, counts: Counts) -> None:
@@ -143,6 +144,7 @@ def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_
     counts.runs.add(f"{run} {codec}")
 
 
+@pytest.mark.slow
 def test_zero_fill_loses_no_entry_in_a_crash_at_any_call(tmp_path: Path, counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}
     with scripted(tmp_path / "log", **options) as script:
@@ -163,6 +165,7 @@ def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str
     crash_everywhere(script, counts, tries(2), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", list(RUNS))
 @pytest.mark.sampled
 def test_os_durability_survives_process_death_and_invents_nothing_on_power_loss(run: str, tmp_path: Path,
@@ -173,6 +176,7 @@ def test_os_durability_survives_process_death_and_invents_nothing_on_power_loss(
     crash_everywhere(script, counts, tries(1), may_refuse=True, **options)
 
 
+@pytest.mark.slow
 def test_opening_syncs_what_a_log_without_syncs_left(tmp_path: Path, counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none", "durability": "os"}
     with scripted(tmp_path / "log", **options) as script:
@@ -225,6 +229,7 @@ def test_the_crash_tests_cover_a_thousand_states(counts: Counts) -> None:
     assert len(counts.states) >= 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", [pytest.param("none", marks=pytest.mark.slow), "lz4"])
 def test_a_crash_during_a_split_group_commit_leaves_a_prefix_of_its_entries(codec: str, tmp_path: Path) -> None:
     """Each of these entries is a piece, written while the disk may be at work with the one before."""

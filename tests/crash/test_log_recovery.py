@@ -51,6 +51,7 @@ def require_refused(segment: Path, offset: int) -> None:
     assert after == before, "a log that is refused was changed"
 
 
+@pytest.mark.slow
 def test_a_tail_torn_anywhere_is_cut_at_the_last_whole_entry(tmp_path: Path) -> None:
     groups = [[b"first"], [b"second" * 20], [b"third" * 30]]
     segment = killed(tmp_path, groups)
@@ -179,6 +180,7 @@ def test_truncation_looks_behind_segments_that_hold_only_commits(tmp_path: Path)
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.slow
 def test_a_crash_while_truncating_a_torn_tail_causes_no_corruption(tmp_path: Path) -> None:
     segment = killed(tmp_path, [[b"kept" * 300], [os.urandom(700)], [b"later" * 300]])
     first = offsets(segment)[1]
@@ -191,6 +193,7 @@ def test_a_crash_while_truncating_a_torn_tail_causes_no_corruption(tmp_path: Pat
         each_state(CrashedDirectory(segment.parent, disk.calls()[:made], start), iter(chosen), require_kept)
 
 
+@pytest.mark.slow
 def test_writes_after_a_recovered_segment_survive_wherever_its_footer_fell(tmp_path: Path) -> None:
     """It is not the last one any more: half a footer at its end would be corruption."""
     def require_both(path: Path, digest: bytes, fate: Fate) -> None:

@@ -78,6 +78,7 @@ def outcome(store):
             [[error.row_index for error in response.per_row_errors] for response in responses])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durability", ["os", "fsync"])
 def test_a_follower_catches_up_after_a_power_loss(tmp_path, durability):
     roots, disk, messages, acknowledged = server_roots(tmp_path), RecordingDisk(), list(operations()), []

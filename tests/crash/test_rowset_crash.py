@@ -74,6 +74,7 @@ def writes(tablet: MiniTablet, rng: random.Random) -> None:
         random_write(tablet, rng, 25)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["log", "file"])
 def test_a_power_cut_leaves_the_old_state_or_the_new_one(kind: str, tmp_path: Path, counts: Counts) -> None:
     disk = RecordingDisk()

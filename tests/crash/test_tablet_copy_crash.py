@@ -81,6 +81,7 @@ def check_whole(roots: ServerRoots, original: Original, orphans_max: int = 0) ->
     assert not report.missing and not report.has_fatal_errors and len(report.orphaned) <= orphans_max
 
 
+@pytest.mark.slow
 def test_a_power_cut_leaves_no_replica_or_the_whole_one(original: Original, tmp_path: Path, counts: Counts) -> None:
     root, disk = tmp_path / "b", RecordingDisk()
     root.mkdir()

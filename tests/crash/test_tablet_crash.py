@@ -57,6 +57,7 @@ class Life:
         return [rows for _, rows in self.promises[last:last + 2]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_flushed_rows_survive_a_crash_at_any_call(seed: int, tmp_path: Path, counts: Counts) -> None:
     life = Life(tmp_path / "t", seed)

@@ -128,6 +128,7 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", SCRIPTS)
 @pytest.mark.sampled
 def test_flushed_rows_survive_a_power_loss_during_flushes_and_compactions(script: str, tmp_path: Path,
@@ -211,6 +212,7 @@ def test_no_superblock_names_a_store_as_flushed_before_its_last_commit_is_durabl
 
 
 # -- faults ------------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["flush", pytest.param("deltas", marks=pytest.mark.slow),
                                   pytest.param("minor", marks=pytest.mark.slow), "major", "merge"])
 @pytest.mark.sampled

@@ -122,6 +122,7 @@ def check(path: Path, case: Case, where: str) -> None:
         assert tablet.count() == len(found), where
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.sampled
 def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, directory: Path) -> None:

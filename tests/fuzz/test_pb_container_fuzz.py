@@ -41,6 +41,7 @@ def flips(data: bytes) -> Iterator[tuple[int, bytes]]:
             changed[at] ^= 1 << bit
 
 
+@pytest.mark.slow
 @KINDS
 def test_every_flipped_bit_is_found(kind: str) -> None:
     for at, data in flips(real(kind)):
@@ -107,6 +108,7 @@ def mutated(data: bytes, seed: int) -> bytes:
     return bytes(out)
 
 
+@pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize("position", [0, 1])
 @pytest.mark.sampled
@@ -127,6 +129,7 @@ def test_nonsense_behind_right_checksums_prints_or_gives_a_typed_error(kind: str
     assert 0 < refused < MUTATIONS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "read"), [(CMETA, consensus_metadata.read_consensus_metadata),
                                             (SUPERBLOCK, superblock.read_superblock)])
 def test_nonsense_behind_right_checksums_is_read_or_gives_a_typed_error(kind: str, read: object,

@@ -89,6 +89,7 @@ class Target:
             assert shown == self.final or len(result.report.segments[0].detail) > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bare", [False, True], ids=["replica", "segments alone"])
 @pytest.mark.parametrize(("case", "server"), CASES, ids=[c for c, _ in CASES])
 @pytest.mark.sampled

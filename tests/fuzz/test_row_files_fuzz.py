@@ -119,6 +119,7 @@ def test_any_bytes_are_read_or_refused(text: bytes, reader: Callable[[Schema], T
 PIECES = st.text(st.sampled_from('ab ,"\n\r\'=é'), max_size=8)
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(400))
 @given(st.lists(st.tuples(PIECES, PIECES, PIECES), max_size=8), st.booleans())
 def test_what_pythons_writer_writes_is_read_as_its_reader_has_it(table: list[tuple[str, ...]],
@@ -154,6 +155,7 @@ def test_what_pythons_json_writes_is_read_as_it_was(rows: list[dict[str, Any]], 
         assert fault[0] == "escape" and "\\ud" in text
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(60))
 @given(rows_of(ALL_TYPES))
 def test_what_we_write_is_read_as_it_was(rows: list[tuple[Any, ...]]) -> None:

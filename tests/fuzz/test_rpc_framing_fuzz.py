@@ -47,6 +47,7 @@ def cut(data: bytes, sizes: Sequence[int], chunk_bytes: int) -> list[Frame]:
     return frames
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 2**31 - 1), payloads, st.lists(payloads, max_size=5),
                           st.integers(0, 2**32 - 1), st.lists(st.integers(0, 2**32 - 1), max_size=3)),
                 min_size=1, max_size=6),

@@ -44,6 +44,7 @@ def check_prefix(batches: list[bytes], scanner: SegmentScanner, truth: list[byte
     assert scanner.outcome in QUIET or (scanner.outcome == "corrupt" and scanner.error_kind and scanner.detail)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 @pytest.mark.sampled
 def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
@@ -64,6 +65,7 @@ def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: st
         assert scan_fd(fd, segment, len(data))[0] == truth
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 def test_every_cut_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
@@ -78,6 +80,7 @@ def test_every_cut_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
             assert scanner.outcome == ("end" if size in offsets else "torn_tail")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
@@ -89,6 +92,7 @@ def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
             assert scanner.outcome == ("corrupt" if kind == "closed" else "torn_tail")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 @pytest.mark.sampled
 def test_flips_cuts_and_zeros_agree_with_the_specification(codec: str, kind: str) -> None:
@@ -122,6 +126,7 @@ def test_flips_cuts_and_zeros_agree_with_the_specification(codec: str, kind: str
                                        spec.Ending.ZEROS: "zero_tail", spec.Ending.TORN: "torn_tail"}[outcome.ending]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["closed", "unclosed"])
 def test_every_flipped_bit_of_header_and_footer_is_read_or_refused_with_a_type(tmp_path: Path, kind: str) -> None:
     data, segment, truth, _ = case("none", kind)
@@ -145,6 +150,7 @@ def test_every_flipped_bit_of_header_and_footer_is_read_or_refused_with_a_type(t
         os.close(fd)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODEC_DIRECTORIES)
 @pytest.mark.sampled
 def test_every_cut_file_opens_or_is_refused_with_a_type(tmp_path: Path, codec: str) -> None:

@@ -189,6 +189,7 @@ def directory() -> Iterator[Path]:
         yield Path(scratch) / "t"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
 @pytest.mark.sampled

@@ -233,6 +233,7 @@ def test_a_copy_from_a_lying_source_fails_and_leaves_no_ready_replica(method: st
     assert not superblock.exists() or not read_superblock(superblock).is_ready
 
 
+@pytest.mark.slow
 def test_arbitrary_responses_end_in_an_error_or_a_complete_copy(tablet: Tablet, tmp_path: Path) -> None:
     """Nothing protects what a session's beginning says; what it leads to must be consistent in itself."""
     rng = random.Random(3)
@@ -267,6 +268,7 @@ def test_a_piece_is_what_protobuf_reads_in_it(data: bytes, offset: int, more: in
         check_piece(message.chunk, block(1), offset, len(data), None)
 
 
+@pytest.mark.slow
 def test_chunks_are_decoded_without_a_copy_and_corrupt_ones_as_by_protobuf() -> None:
     response: Any = message_class("kudu.tserver.FetchDataResponsePB")
 

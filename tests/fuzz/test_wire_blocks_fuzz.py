@@ -69,6 +69,7 @@ def read_or_refused(read: Callable[[], ColumnBlock]) -> bool:
     return False
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("pad", [False, True])
 def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
@@ -86,6 +87,7 @@ def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
     assert refused > 100
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 def test_corrupt_columns_are_read_or_refused(seed: int) -> None:
     rng = random.Random(seed)
@@ -113,6 +115,7 @@ def test_any_bytes_are_read_or_refused(count: int, rows: bytes, indirect: bytes)
     read_or_refused(lambda: decode_columnar(ALL_TYPES, count, parts))
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(50))
 @given(rows_of(ALL_TYPES))
 def test_blocks_that_were_read_are_as_those_that_were_sent(rows: list[tuple[Any, ...]]) -> None:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from support.replicas.tablet_group import SERVICE, group
 from support.tablet.write_requests import NUMBERED, request_id, write_request
 from support.waiting import in_loop
@@ -15,6 +16,7 @@ from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.row_codec import RowOp
 
 
+@pytest.mark.slow
 @in_loop
 async def test_corrupt_writes_are_refused_or_can_be_replayed(tmp_path):
     rng, outcomes = random.Random(1), set()
@@ -44,6 +46,7 @@ async def test_corrupt_writes_are_refused_or_can_be_replayed(tmp_path):
             assert not any(entry.replicate.write_request.HasField("authz_token") for entry in batch.entry)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_limits_of_a_write_are_named(tmp_path):
     async with group(tmp_path, 1) as (node,):

@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kudu_storage.cfile.block_source import open_column_file
+from kudu_storage.cfile.dump import value_texts
 from support.files import cfiles
 
 from kudu_storage._native.cfile.block_sink import BlockSink
@@ -17,8 +19,6 @@ from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.writer import CFileWriter
 from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage.cfile.block_source import open_column_file
-from kudu_storage.cfile.dump import value_texts
 from kudu_storage.errors import (
     BadChecksum,
     CorruptionError,
@@ -99,6 +99,7 @@ def test_a_bloom_file_of_real_kudu_is_read() -> None:
 
 
 # -- corruption --------------------------------------------------------------------------------------------------------
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", FLIPPED)
 def test_no_flipped_bit_gives_a_wrong_value(name: str) -> None:
     data = golden(name)
@@ -180,6 +181,7 @@ def test_files_of_older_servers_are_read(name: str, version: int) -> None:
     assert everything(old) == everything(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 def test_corruption_without_checksums_gives_an_error_or_another_valid_value(version: int) -> None:
     """Nothing tells of it; nothing outside of the file is read either."""

@@ -172,6 +172,7 @@ def test_nan_matches_no_comparison(create, kind):
     assert ids_of(table) == [0, 3, 4]
 
 
+@pytest.mark.slow
 @on_clusters
 def test_nan_is_left_alone_by_asyncio_sql_and_the_commands_that_write(create, client):
     table, masters = with_levels(create, "double"), ",".join(client.master_addrs)

@@ -112,6 +112,7 @@ class OneTable:
         return self._table._scan_source()
 
 
+@pytest.mark.slow
 @pytest.mark.frames
 def test_limits_extremes_prefixes_and_joins_return_what_they_do_on_a_table_of_duckdb(
         table: Any, duckdb: Any, monkeypatch: pytest.MonkeyPatch) -> None:

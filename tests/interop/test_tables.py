@@ -116,6 +116,7 @@ def frame(*ids):
     return pyarrow.table({"id": ids, "n": pyarrow.array(ids, pyarrow.int32())})
 
 
+@pytest.mark.sampled
 @on_every_table
 async def test_rows_are_written_and_read_in_one_line_each(table):
     assert await table.insert({"id": 1, "name": "one"}) is None

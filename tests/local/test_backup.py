@@ -86,6 +86,7 @@ def files_in(directory):
     return sorted(path for path in directory.rglob("*") if path.is_file() and path.suffix != ".lock")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cluster", "history"), [
     ("ours", all_types), ("ours", ranges), ("ours", counted),
     pytest.param("real", all_types, marks=pytest.mark.interop),
@@ -123,6 +124,7 @@ def test_what_kudus_metadata_cannot_say_is_restored_too(cluster, client, tmp_pat
     assert contents(restored(client, tmp_path)) == contents(table)
 
 
+@pytest.mark.slow
 def test_bounds_of_several_columns_and_a_table_without_ranges_are_restored(client, tmp_path):
     columns = {"name": "binary key", "price": "decimal(5, 2) key", "t": "unixtime_micros key"}
     partitioning = kudu.Partitioning().add_hash_partitions("t", 2, seed=2**32 - 1)
@@ -182,6 +184,7 @@ def test_a_backup_is_checked_compared_and_continued_by_a_stream(cluster, client,
     assert lines[1:-1] == ['{"event":"upsert","row":{"id":1,"v":"new"}}']
 
 
+@pytest.mark.slow
 @on_ours
 def test_the_commands_choose_tables_and_times_and_keep_names_inside_the_directory(cluster, client, tmp_path):
     masters, root, name = cluster.master_addresses, tmp_path / "new" / "root", "../" + "é" * 120
@@ -273,6 +276,7 @@ def test_the_time_of_a_backup_is_after_the_clock_of_the_fastest_leader():
     assert asyncio.run(snapshots._next_millisecond(SkewedCluster(), tablets, SimpleNamespace(left_s=60))) == 5001
 
 
+@pytest.mark.slow
 @on_ours
 def test_tables_with_the_same_truncated_directory_name_are_distinguished(client, tmp_path):
     tables = [altered(small_table(client), lambda it, end=end: it.rename("表" * 25 + end)) for end in "ab"]
@@ -360,6 +364,7 @@ def flip(path):
     path.write_bytes(data)
 
 
+@pytest.mark.slow
 @on_ours
 def test_no_chain_is_restored_of_which_a_file_is_missing_or_changed(client, tmp_path):
     table, original, copy = small_table(client), tmp_path / "original", tmp_path / "copy"

@@ -106,6 +106,7 @@ def test_an_error_in_the_first_response_is_raised_without_another_attempt(table:
     assert sent == ["Scan", "Write"] and len(session.get_pending_errors()[0]) == 1
 
 
+@pytest.mark.slow
 def test_a_connection_that_was_closed_during_a_pause_is_not_used(cluster: LocalCluster, table: kudu.Table,
                                                                  sent: list[str]) -> None:
     assert table.get(1)
@@ -160,6 +161,7 @@ def test_ctrl_c_ends_a_call_that_has_no_task(cluster: LocalCluster, table: kudu.
     assert table.get(3) == (3, "three") and not session.has_pending_operations()
 
 
+@pytest.mark.slow
 def test_ctrl_c_at_any_line_of_a_lookup_leaves_the_client_usable(table: kudu.Table) -> None:
     def look_up() -> None:
         assert table.get(1) == (1, "one")

@@ -78,6 +78,7 @@ def assert_equal(source, target):
     assert contents(target, with_owner=False) == contents(source, with_owner=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", [all_types, hashed_ranges, counted])
 @pytest.mark.sampled
 def test_a_copy_follows_its_source_however_often_it_is_killed(clients, history):
@@ -143,6 +144,7 @@ def test_a_copy_follows_a_source_on_kudus_servers(clients):
         assert_equal(table, target.table("from Kudu"))
 
 
+@pytest.mark.slow
 def test_a_row_that_a_killed_run_copied_is_gone_once_the_source_has_deleted_it(clients):
     source, target = clients
     table = create_table(source, "short lived", {"id": "int64 key"},
@@ -157,6 +159,7 @@ def test_a_row_that_a_killed_run_copied_is_gone_once_the_source_has_deleted_it(c
         assert catch_up(clients, table.name, table.name) and rows_of(target.table(table.name)) == []
 
 
+@pytest.mark.slow
 def test_a_run_that_takes_over_resumes_from_what_the_other_has_done_until_then(clients, monkeypatch):
     source, target = clients
     table, take_over = create_table(source, "handed over", {"id": "int64 key"}), StateRow.take_over
@@ -175,6 +178,7 @@ def test_a_run_that_takes_over_resumes_from_what_the_other_has_done_until_then(c
     assert rows_of(copy) == [] and states.scan(states["table_id"] == copy.id).count() == 1
 
 
+@pytest.mark.slow
 def test_a_superseded_run_does_not_take_the_copy_back_when_it_retries(clients):
     source, target = clients
     name = create_table(source, "superseded", {"id": "int64 key"}).name
@@ -186,6 +190,7 @@ def test_a_superseded_run_does_not_take_the_copy_back_when_it_retries(clients):
     assert catch_up(clients, name, name, follower=second)
 
 
+@pytest.mark.slow
 def test_a_run_that_names_another_source_is_refused_and_ends_no_other(clients):
     source, target = clients
     table = create_table(source, "named", {"id": "int64 key"})
@@ -212,6 +217,7 @@ def test_a_prepared_target_loses_the_ranges_that_the_source_lacks(clients):
     assert_equal(*(client.table("extra range") for client in clients))
 
 
+@pytest.mark.slow
 def test_the_row_of_a_dropped_target_goes_with_the_next_copy_to_its_name(clients):
     source, target = clients
     name = create_table(source, "again", {"id": "int64 key"}).name
@@ -237,6 +243,7 @@ def test_checkpoints_get_the_default_replication_factor_unless_servers_are_too_f
     assert StateRow(table, 60).stored() is None and asked == [None, 1]
 
 
+@pytest.mark.slow
 def test_columns_are_followed_by_their_ids(clients):
     source, target = clients
     table = altered(create_table(source, "columns", {"id": "int64 key", "a": "string", "b": "string", "c": "int8"}),
@@ -257,6 +264,7 @@ def test_columns_are_followed_by_their_ids(clients):
         catch_up(clients, "columns", "columns")
 
 
+@pytest.mark.slow
 def test_a_table_that_is_not_a_copy_of_the_source_is_left_alone(clusters, clients):
     source, target = clients
     columns = {"id": "int64 key", "v": "string"}
@@ -283,6 +291,7 @@ def test_a_table_that_is_not_a_copy_of_the_source_is_left_alone(clusters, client
     assert target.table("filled").scanner().read_all_tuples() == [(2, "target")]
 
 
+@pytest.mark.slow
 def test_a_run_outlasts_outages_of_both_clusters(clusters, clients):
     source, target = clients
     table = create_table(source, "outages", {"id": "int64 key"})

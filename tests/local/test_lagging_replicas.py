@@ -120,6 +120,7 @@ def test_table_scan_reads_the_leader_unless_it_is_asked_for_the_closest_replica(
     assert not done.lines[0].startswith("Total count 2 ") and "recent writes may be missing" in done.stderr
 
 
+@pytest.mark.slow
 def test_the_last_replica_of_a_tablet_can_be_copied() -> None:
     with LocalCluster(3) as source, LocalCluster(1) as target:
         table = create_table(source.connect(), "t", {"id": "int64 key"}, replicas=3)

@@ -224,6 +224,7 @@ async def test_asyncio_looks_up_keys_and_a_cancelled_lookup_leaves_no_task(clust
             cluster.resume(*cluster.tservers)
 
 
+@pytest.mark.slow
 def test_a_lookup_starts_again_at_the_new_leader_after_it_has_received_rows(
         cluster: LocalCluster, client: kudu.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     table, keys, text = create_table(client, "wide", PAIRS, replicas=3), list(range(400)), "x" * 10_000

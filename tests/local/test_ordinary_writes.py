@@ -79,6 +79,7 @@ def test_servers_number_the_rows_of_a_frame(cluster: LocalCluster, client: kudu.
     assert table.upsert_arrow(table.to_arrow()).rows == 9 == len(rows_of(table))
 
 
+@pytest.mark.slow
 def test_a_table_with_a_non_unique_key_is_imported_and_copied(cluster: LocalCluster, client: kudu.Client,
                                                               tmp_path: Path) -> None:
     table = create(client, "files", unique=False)
@@ -99,6 +100,7 @@ def test_a_table_with_a_non_unique_key_is_imported_and_copied(cluster: LocalClus
 
 
 # -- cells -------------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_the_servers_decide_how_large_a_cell_may_be(cluster: LocalCluster, client: kudu.Client, tmp_path: Path) -> None:
     table, text = create(client, "large"), "x" * CELL_BYTES_MAX
     client.new_session("sync").apply(table.new_insert((1, text)))
@@ -112,6 +114,7 @@ def test_the_servers_decide_how_large_a_cell_may_be(cluster: LocalCluster, clien
     assert rows_of(client.table("larger")) == [(1, text), (2, text), (4, text)]
 
 
+@pytest.mark.slow
 def test_a_row_that_no_rpc_can_carry_is_reported_as_not_written(client: kudu.Client) -> None:
     builder = kudu.schema_builder()
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)

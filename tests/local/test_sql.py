@@ -194,7 +194,8 @@ def test_a_row_count_that_is_far_too_low_changes_no_result(client: kudu.Client, 
 
 @pytest.mark.real_time
 @pytest.mark.frames
-@pytest.mark.parametrize("page", ["README.md", "docs/sql.md", "docs/sql_writes.md", "docs/conditional_writes.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/sql.md", "docs/sql_writes.md", "docs/conditional_writes.md",
+                                  "docs/deleting.md"])
 def test_the_guide_runs_and_prints_what_it_says(client: kudu.Client, duckdb: Any, tmp_path: Path, page: str) -> None:
     runner = Path(__file__).resolve().parents[1] / "unit/docs/test_docs_samples.py"
     done = subprocess.run([sys.executable, runner, page], cwd=tmp_path, capture_output=True, text=True,
@@ -301,6 +302,7 @@ def test_a_scan_sees_a_range_that_another_client_has_just_added(client: kudu.Cli
 
 
 # -- bad input ---------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @pytest.mark.frames
 def test_names_stay_text_and_case_is_never_guessed(client: kudu.Client, duckdb: Any) -> None:
     odd = 'db.a "b"; drop table items --'

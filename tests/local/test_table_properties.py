@@ -79,6 +79,7 @@ def prints_as_the_real_tool(cluster, *arguments):
     return ours
 
 
+@pytest.mark.slow
 def test_each_change_has_the_effect_that_it_has_with_the_real_tool(cluster):
     create(cluster, "changed")
     if cluster.is_real:
@@ -113,6 +114,7 @@ def test_bad_input_changes_nothing(cluster):
     assert properties(cluster, "kept") == before
 
 
+@pytest.mark.slow
 def test_replicas_follow_the_replication_factor(cluster):
     create(cluster, "replicated")
     for factor in (3, 1):
@@ -162,6 +164,7 @@ def test_a_table_is_in_flight_until_its_tablets_have_leaders(cluster):
     assert listed("pretty") == ""
 
 
+@pytest.mark.slow
 def test_a_flag_is_set_on_all_tablet_servers_that_run(cluster):
     def values(servers):
         return {succeeds("tserver", "get_flags", server.address, "--flags=scanner_ttl_ms", "--format=csv").split(",")[1]

@@ -17,6 +17,7 @@ def cluster() -> Iterator[LocalCluster]:
         yield started
 
 
+@pytest.mark.slow
 def test_custom_hash_schemas_survive_a_new_column_and_a_restart(cluster: LocalCluster) -> None:
     """A superblock has the ranges' bounds as rows of the schema, whose layout the first nullable column changes."""
     builder = kudu.schema_builder()

@@ -20,6 +20,8 @@ pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 PREVIOUS_RELEASE = "bda82e8d"       # 0.4.0
 # Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
 NO_LONGER_APPLY: dict[str, str] = {
+    "tests/unit/embedded/test_wrong_arguments.py::test_a_wrong_argument_creates_nothing[wrong7]":
+        'history_seconds takes "1d"',
     "tests/unit/encryption/test_embedded_keys.py::test_a_state_machine_with_files_of_its_own_is_refused":
         "a DiskStateMachine can have a key",
     "tests/unit/shared/test_shared_processes.py::test_root_does_not_become_the_owner_of_another_users_files"
@@ -28,6 +30,8 @@ NO_LONGER_APPLY: dict[str, str] = {
         "a process goes on appending to a log whose directory was moved"}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
 ADAPTED = [
+    # The protocol inherits its setters.
+    ("tests/local/test_protocols.py", "for name in vars(ScannerProtocol)", "for name in dir(ScannerProtocol)"),
     # A shared log has no owner.
     ("tests/unit/shared/test_shared_log.py", "assert is_owner(owner) and not is_owner(log)", "pass"),
     ("tests/unit/shared/test_shared_processes.py", "is_connected.set()\n            wait_until(lambda: is_owner(log))",

@@ -274,7 +274,7 @@ LOG = [
              "tests/unit/wal/test_log_directory.py", ""),
     Mutation("truncation", "the deletion of a segment is not durable", "kudu_storage/wal/log_truncation.py", "                disk.unlink(file.path)\n                disk.sync_dir(directory)\n",
              "                disk.unlink(file.path)\n", "", "tests/crash/test_log_crash.py tests/crash/test_log_recovery.py", ""),
-    Mutation("truncation", "a shortened segment is not durable", "kudu_storage/wal/segment_rewrite.py", "            disk.sync(fd)\n", "", "",
+    Mutation("truncation", "a shortened segment is not durable", "kudu_storage/wal/segment_rewrite.py", "temporary=temporary)", "temporary=temporary, durable=False)", "",
              "tests/crash/test_log_crash.py", ""),
 ]
 
@@ -313,7 +313,7 @@ DRIVER = [
     Mutation("log_port.L1", "an append is reported durable when it is queued", _TAIL,
              "        self._pending.append(pending)\n", "        self._pending.append(pending)\n        self._loop.call_soon(self.events.durable, pending.batch)\n", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
-    Mutation("log_port.L2", "operations that are about to be replaced are read from disk", "consensus/member/log_port.py", "min(last, unwritten - 1), max_bytes)", "last, max_bytes)", "",
+    Mutation("log_port.L2", "operations that are about to be replaced are read from disk", "consensus/member/log_port.py", "min(last, unwritten - 1), max_bytes,", "last, max_bytes,", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("log_port.L2", "the event loop writes entries that need a sync", "kudu_storage/_native/wal/writer.pyx", "short = core.durability == DURABILITY_OS and not (", "short = not (", "",
              "tests/unit/wal/test_log_lazy.py", ""),
@@ -373,7 +373,7 @@ FAST_PATH = [
     Mutation("_driver.Y2", "fast path: operations that did not fit into the log's queue count as appended", _NATIVE_DRIVER, "payload, 0) is not None:\n            return False", "payload, 0) is not None:\n            pass", "", _BYTES, ""),
     Mutation("_driver.Y2", "fast path, replica/driver.D5: every peer's timestamp is accepted", _NATIVE_DRIVER, "if not self._clock.is_plausible(latest):", "if False:", "", _BYTES, ""),
     Mutation("_driver.Y2", "fast path: a request for another server is accepted", _FAST_PATH_WIRE, "<bytes> head[DESTINATION] != self.uuid or ", "", "", _BYTES, ""),
-    Mutation("_driver.Y2", "fast path, R5: the preceding operation's term is not compared", _FAST_PATH_WIRE, "return <int64_t> preceding[0] == update.term", "return True", "", _BYTES, ""),
+    Mutation("_driver.Y2", "fast path, R5: the preceding operation's term is not compared", _FAST_PATH_WIRE, "return preceding_term == update.term", "return True", "", _BYTES, ""),
 ]
 
 MUTATIONS = CORE + LOG + DRIVER + FAST_PATH

@@ -65,7 +65,8 @@ class StackLoop(VirtualLoop):
     def run_in_executor(self, executor: Any, function: Any, *arguments: Any) -> Any:
         future = self.create_future()
         took_s = self._random.choice((0.0002, 0.001, 0.005))
-        if self.reads_slowly and arguments[1].__name__ == "_fetch" and self._random.random() < 0.2:
+        is_fetch = any(getattr(argument, "__name__", "") == "_fetch" for argument in arguments)
+        if self.reads_slowly and is_fetch and self._random.random() < 0.2:
             took_s = 0.6            # a peer responds to heartbeats while the log is read for it
         self.call_later(took_s, self._execute, future, function, arguments)
         return future

@@ -51,6 +51,7 @@ def test_a_soak_ends_when_it_is_stopped() -> None:
     assert seen == [20, 20, 20]
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run_again() -> None:
     runs = [World(11) for _ in range(2)]
     for world in runs:

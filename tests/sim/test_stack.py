@@ -36,6 +36,7 @@ def test_the_shipped_replica_keeps_every_relation_on_all_seeds(capsys: pytest.Ca
     assert tally.stuck <= 1 + tally.seeds // 500, "the known hole is rare; something else must look like it"
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run_again() -> None:
     runs = [StackWorld(11) for _ in range(2)]
     for world in runs:
@@ -93,6 +94,7 @@ def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -
     fails(monkeypatch, "kudu_storage.wal.log_batches._bodies", careless, 400)
 
 
+@pytest.mark.slow
 def test_rounds_that_abort_what_is_merely_replaced_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     from consensus.member.driver import Driver
 

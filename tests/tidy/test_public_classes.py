@@ -27,7 +27,7 @@ def public_classes() -> Iterator[tuple[type, set[str] | None]]:
     for page in sorted((ROOT / "docs/reference").glob("*.md")):
         for name, options in ENTRY.findall(page.read_text()):
             found, members = pkgutil.resolve_name(name), re.search(r"members: \[(.*)\]", options)
-            if isinstance(found, type) and "show_if_no_docstring: true" not in options:
+            if isinstance(found, type):
                 yield found, members and set(members[1].split(", "))
 
 

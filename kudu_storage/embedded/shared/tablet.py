@@ -189,11 +189,12 @@ class SharedTablet(Tablet):
         with limited(seconds(timeout)):
             return super()._write_operations(operations, timeout)
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int,
+                     is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
         with limited(seconds(timeout)):
             if self._own is None:
                 self._describe()
-            return super()._write_arrow(data, op, timeout, error_limit)
+            return super()._write_arrow(data, op, timeout, error_limit, is_cancelled)
 
     def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
         with limited(seconds(timeout)):

@@ -4,6 +4,7 @@ row.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
@@ -22,8 +23,10 @@ IN_FLIGHT_MAX: Final = 8
 
 
 class _Writer:
-    def __init__(self, leader: AnyLeader, kind: int, timeout: float | None, error_limit: int) -> None:
+    def __init__(self, leader: AnyLeader, kind: int, timeout: float | None, error_limit: int,
+                 is_cancelled: Callable[[], bool]) -> None:
         self._leader = leader
+        self._is_cancelled = is_cancelled
         self._kind = kind
         self._timeout = timeout
         self._error_limit = error_limit
@@ -45,7 +48,7 @@ class _Writer:
     def _write(self, rows: ArrowRows, schema: Schema) -> None:
         try:
             more = True
-            while more:
+            while more and not self._is_cancelled():
                 batch = self._leader.new_batch(schema)
                 try:
                     more = rows.fill(batch, BATCH_BYTES)
@@ -95,8 +98,10 @@ class _Writer:
 
 
 def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | None = None,
-                error_limit: int = 1000) -> WriteReport:
+                error_limit: int = 1000, is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
     """Apply one operation of `kind` for each row of `data`. The rows are durable and readable on return.
+
+    Once `is_cancelled()`, no further batch is begun.
 
     Raises:
         InvalidArgument: `data` is not an Arrow stream, or its columns or a value do not fit. Earlier rows are written.
@@ -109,6 +114,6 @@ def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | Non
     operation = int(KINDS[kind])
     schema = leader.rows.schema           # to the end: the tablet's may be changed meanwhile
     rows = ArrowRows(source_of(data, schema), leader.new_batch(schema), operation)
-    return _Writer(leader, operation, timeout, error_limit).write(rows, schema)
+    return _Writer(leader, operation, timeout, error_limit, is_cancelled).write(rows, schema)
 
 

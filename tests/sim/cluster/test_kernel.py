@@ -46,6 +46,7 @@ def connection(world: World):
     return client, server, calling, listener.accept()[0]
 
 
+@pytest.mark.slow
 @simulated
 def test_waiting_takes_no_real_time_and_hosts_have_their_own_clocks(world: World) -> None:
     ahead = world.add_host("ahead")
@@ -59,6 +60,7 @@ def test_waiting_takes_no_real_time_and_hosts_have_their_own_clocks(world: World
     assert time.time() == pytest.approx(EPOCH_S + now() + 100, abs=0.01)
 
 
+@pytest.mark.slow
 @simulated
 def test_only_simulated_hosts_can_be_named_or_reached(world: World) -> None:
     with pytest.raises(socket.gaierror):
@@ -69,6 +71,7 @@ def test_only_simulated_hosts_can_be_named_or_reached(world: World) -> None:
         socket.create_connection((str(world.unused_ip()), 1), timeout=1)
 
 
+@pytest.mark.slow
 @simulated
 def test_a_partition_delays_data_until_the_next_retransmission(world: World) -> None:
     client, server, calling, accepted = connection(world)
@@ -86,6 +89,7 @@ def test_a_partition_delays_data_until_the_next_retransmission(world: World) -> 
     assert accepted.recv(10) == b""
 
 
+@pytest.mark.slow
 @simulated
 def test_a_host_without_power_is_silent_and_resets_the_connection_after_its_boot(world: World) -> None:
     _, server, calling, _accepted = connection(world)
@@ -100,6 +104,7 @@ def test_a_host_without_power_is_silent_and_resets_the_connection_after_its_boot
         calling.recv(10)
 
 
+@pytest.mark.slow
 @simulated
 def test_keepalive_ends_an_idle_connection_that_the_network_drops(world: World) -> None:
     client, server, calling, _accepted = connection(world)
@@ -113,6 +118,7 @@ def test_keepalive_ends_an_idle_connection_that_the_network_drops(world: World) 
         calling.recv(10)
 
 
+@pytest.mark.slow
 @simulated
 def test_a_unix_socket_blocks_only_its_thread_until_the_other_end_acts(world: World) -> None:
     def echo() -> None:
@@ -139,6 +145,7 @@ def test_a_unix_socket_blocks_only_its_thread_until_the_other_end_acts(world: Wo
     assert now() == pytest.approx(4, abs=0.1)
 
 
+@pytest.mark.slow
 @simulated
 def test_a_full_disk_takes_a_part_and_a_deletion_gives_space_back(world: World) -> None:
     disk = world.own_host.add_disk("disk")
@@ -152,6 +159,7 @@ def test_a_full_disk_takes_a_part_and_a_deletion_gives_space_back(world: World) 
     assert disk.free_bytes == 8192
 
 
+@pytest.mark.slow
 @simulated
 def test_a_power_loss_keeps_what_was_synced_and_may_take_back_the_rest(world: World) -> None:
     disk, seen = world.own_host.add_disk("disk"), set()
@@ -173,6 +181,7 @@ def test_a_power_loss_keeps_what_was_synced_and_may_take_back_the_rest(world: Wo
                     synced + b"b" * 424 + bytes(176)}
 
 
+@pytest.mark.slow
 @simulated
 def test_a_power_loss_may_take_one_sector_out_of_a_write_into_preallocated_space(world: World) -> None:
     disk, seen = world.own_host.add_disk("disk"), set()
@@ -187,6 +196,7 @@ def test_a_power_loss_may_take_one_sector_out_of_a_write_into_preallocated_space
     assert seen == {b"bbb", b"\0bb", b"b\0b", b"bb\0", b"b\0\0", b"\0\0\0"}
 
 
+@pytest.mark.slow
 @simulated
 def test_the_journal_shows_each_change_until_it_is_synced(world: World) -> None:
     disk = world.own_host.add_disk("disk")

@@ -1,6 +1,8 @@
 """The generator of mutants. Searching for them takes hours: `python -m sim.cluster mutants`."""
 from __future__ import annotations
 
+import pytest
+
 from sim.cluster.mutants import AREAS, draw_mutants, mutant, mutants_of, paths_of
 from sim.mutate import mutated_sources
 
@@ -25,6 +27,7 @@ def test_each_operator_changes_one_place_and_leaves_messages_alone():
                        {"    pass"}, {"    pass"}, {"    self.end = (size - 1)"}]
 
 
+@pytest.mark.slow
 def test_a_draw_covers_all_areas_repeats_and_compiles():
     names = draw_mutants(1, 3 * len(AREAS))
     assert names == draw_mutants(1, len(names)) != draw_mutants(2, len(names))

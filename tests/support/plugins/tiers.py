@@ -17,7 +17,7 @@ TESTS = Path(__file__).parents[2]
 MARKERS = {
     "real_kernel": "first tier, but on Linux: forks, talks to a child or sends a signal, and uses no timer",
     "real_time": "full tier only: depends on real timers, servers or sockets",
-    "slow": "full tier only: a search, or a test that needs more than a few seconds of CPU time",
+    "slow": "full tier only: a search, or a test that needs more than about half a second of CPU time",
     "sampled": "the first tier takes every fifth of its cases, and the full tier takes all",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
     "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",

@@ -159,6 +159,7 @@ def machine_count(tablet, names):
     return len({names[server] or server for server in tablet.servers})
 
 
+@pytest.mark.slow
 def test_a_plan_separates_replicas_that_share_a_machine_and_no_order_of_moves_joins_any():
     for seed in SEEDS:
         rng = random.Random(seed)
@@ -278,6 +279,7 @@ def plan_for_depth(depth, locations, goals, machines, tablets):
     return plan_moves([one._replace(group=one.group[:depth]) for one in tablets], locations, goals, machines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_machines", [False, True])
 def test_swaps_end_keep_all_rules_and_give_the_planner_of_counts_nothing_to_undo(with_machines):
     swapped_count = 0

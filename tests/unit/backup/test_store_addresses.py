@@ -36,6 +36,7 @@ def test_a_secret_with_any_characters_is_recognized_or_refused_and_never_shown()
     assert 0 < accepted < 1000
 
 
+@pytest.mark.slow
 def test_a_misplaced_or_mangled_address_is_refused_without_its_secret():
     address = s3_address(reserve_address().rpartition(":")[2], "bucket")
     for given in (Path(address), f" {address}", address.replace("s3:", "s4:")):

@@ -79,6 +79,7 @@ async def test_only_new_connections_wait_for_a_delayed_negotiation(tmp_path: Pat
         await newcomer.channel.close()
 
 
+@pytest.mark.slow
 @in_loop
 async def test_valid_authorization_tokens_are_rejected_so_that_clients_renew_them(tmp_path: Path) -> None:
     signed = token(authz={"username": this_user(), "table_privilege": {"table_id": "a" * 32, "scan_privilege": True}})
@@ -94,6 +95,7 @@ async def test_valid_authorization_tokens_are_rejected_so_that_clients_renew_the
         assert raised.value.code == RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN
 
 
+@pytest.mark.slow
 def test_valid_authentication_tokens_are_rejected_so_that_clients_renew_them() -> None:
     keyring, options = introduced(), ConnectionOptions(credentials=showing(token(authn={"username": "alice"})))
     assert visit(keyring, options)[0].user == "alice"

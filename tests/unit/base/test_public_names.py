@@ -4,6 +4,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import sys, consensus
 homes = {"TabletServer": "kudu_servers.tserver.server", "Master": "kudu_servers.master.server",
@@ -15,5 +17,6 @@ assert {name: getattr(consensus, name).__module__ for name in homes} == {
 """
 
 
+@pytest.mark.slow
 def test_servers_are_listed_and_imported_lazily() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True)

@@ -191,6 +191,7 @@ async def test_a_stopped_follower_is_failed_or_not_by_the_current_limit(tmp_path
         assert health() is not Health.FAILED
 
 
+@pytest.mark.slow
 @in_loop
 async def test_the_log_that_is_kept_for_a_stopped_follower_shrinks(tmp_path: Path) -> None:
     async with group(tmp_path, leader_failure_max_missed_heartbeat_periods=1e4, log_segment_size_mb=1,
@@ -204,6 +205,7 @@ async def test_the_log_that_is_kept_for_a_stopped_follower_shrinks(tmp_path: Pat
         await until(lambda: log.first_index > 1)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_followers_time_out_by_the_forced_heartbeat_interval(tmp_path: Path) -> None:
     async with group(tmp_path, leader_failure_max_missed_heartbeat_periods=1e4) as servers:
@@ -220,6 +222,7 @@ async def test_followers_time_out_by_the_forced_heartbeat_interval(tmp_path: Pat
         await until(lambda: any(tablet_of(server).status().term > term for server in followers))
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_leader_keeps_its_heartbeat_rate_until_it_steps_down(tmp_path: Path) -> None:
     async with group(tmp_path, leader_failure_max_missed_heartbeat_periods=1e4) as (leader, successor, _):
@@ -234,6 +237,7 @@ async def test_a_leader_keeps_its_heartbeat_rate_until_it_steps_down(tmp_path: P
 
 
 # -- RPC ---------------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @in_loop
 async def test_the_message_size_limit_changes_on_open_connections(tmp_path: Path) -> None:
     async with tablet_server(tmp_path, rpc_max_message_size=16 * MIB) as server:

@@ -290,6 +290,7 @@ async def test_a_copy_stops_at_the_reserve_and_is_not_begun_again_at_once(tmp_pa
         assert await server.states() == {1: "STOPPED"} and await server.copy(1, source) == "THROTTLED"
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_group_goes_on_without_the_replica_whose_disk_is_at_its_reserve(tmp_path: Path) -> None:
     async with serving(tmp_path / "a") as a, serving(tmp_path / "b") as b, serving(tmp_path / "c") as c:

@@ -74,6 +74,7 @@ def objects(name: str, replica: Path, intact: Path) -> bool:
 
 
 # -- files -------------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_an_intact_replica_passes_all_commands(intact: Path, tmp_path: Path) -> None:
     replica = copied(intact, tmp_path / "replica")
     assert not [name for name in set().union(*READERS.values()) if objects(name, replica, intact)]

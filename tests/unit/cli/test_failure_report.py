@@ -30,6 +30,7 @@ with click.Context(click.Command("change")), reporting_changes((), dies_of_signa
 """
 
 
+@pytest.mark.slow
 @pytest.mark.real_kernel
 @pytest.mark.parametrize(("number", "dies_of_signal"), [(signal.SIGTERM, True), (signal.SIGHUP, False)])
 def test_a_signal_that_comes_twice_does_not_end_the_undoing(number, dies_of_signal):

@@ -64,6 +64,7 @@ except SystemExit as end: assert end.code == 0""")
     assert heavy(loaded) == set()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_in_the_table_is_there(name: str) -> None:
     module, attribute, text = COMMANDS[name]
@@ -72,6 +73,7 @@ def test_every_command_in_the_table_is_there(name: str) -> None:
     assert text in run("--help").stdout
 
 
+@pytest.mark.slow
 def test_exit_codes_are_0_when_well_1_for_a_problem_2_for_usage(tmp_path: Path) -> None:
     good = one_file(CMETA, "s01")
     bad = next((REPLAY / "damaged" / "cmeta_data_bit_flip" / CMETA).iterdir())
@@ -86,11 +88,13 @@ def test_exit_codes_are_0_when_well_1_for_a_problem_2_for_usage(tmp_path: Path) 
         assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 def test_kudus_flag_spelling_is_accepted() -> None:
     path = str(one_file(CMETA, "s01"))
     assert run("pbc", "dump", "-json_pretty", path).stdout == run("pbc", "dump", path, "--json-pretty").stdout != ""
 
 
+@pytest.mark.slow
 def test_output_does_not_depend_on_the_locale() -> None:
     path = str(one_file("tablet-meta", "s01"))
     outputs = {subprocess.run([sys.executable, "-m", "kudu_storage", "pbc", "dump", "-json", path], check=True,
@@ -113,6 +117,7 @@ def test_info_as_json_names_version_build_engines_and_packages() -> None:
     assert set(found["optional_packages"]) >= {"cryptography", "pyjwt", "starlette", "gssapi"}
 
 
+@pytest.mark.slow
 def test_info_as_text_has_a_line_for_each_fact() -> None:
     lines = run("info").stdout.splitlines()
     assert lines[0].split() == ["version:", __version__]

@@ -56,6 +56,7 @@ def copy(server, to, tablets=None):
             f"--dst_fs_wal_dir={to.wal_root}")
 
 
+@pytest.mark.slow
 def test_a_tombstone_keeps_the_vote_and_the_last_op_id_until_it_is_cleaned(server):
     vote = server.cmeta.read_bytes()
     for _ in range(2):
@@ -73,6 +74,7 @@ def test_a_tombstone_keeps_the_vote_and_the_last_op_id_until_it_is_cleaned(serve
     succeeds("local_replica", "delete", server.tablet, server.flag, "--ignore_nonexistent")
 
 
+@pytest.mark.slow
 def test_refusals_and_dry_runs_change_no_file(server, empty):
     before, tablet, flag = contents(server.roots), server.tablet, server.flag
     delete, recreate = ("local_replica", "delete", flag), ("local_replica", "cmeta", "unsafe_recreate", flag)
@@ -116,6 +118,7 @@ def test_new_consensus_metadata_has_no_vote_and_the_old_file_is_kept(server):
     assert read_consensus_metadata(first).voted_for and second.read_bytes() == b"corrupt"
 
 
+@pytest.mark.slow
 def test_an_interrupted_local_copy_resumes_and_never_replaces_a_different_replica(server, empty, monkeypatch):
     before = contents(server.roots)
     with monkeypatch.context() as patch:

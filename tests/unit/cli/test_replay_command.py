@@ -132,6 +132,7 @@ def test_exit_code_1_says_that_a_problem_was_found(tmp_path: Path) -> None:
     assert [p["kind"] for p in json.loads(result.stdout)["problems"]] == ["missing_metadata"]
 
 
+@pytest.mark.slow
 def test_a_directory_without_tablets_exits_with_a_usage_error(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-m", "kudu_storage", "replay", str(tmp_path)], capture_output=True,
                           text=True)
@@ -171,6 +172,7 @@ def test_an_unwritable_output_path_is_a_usage_error_before_the_replay(tmp_path: 
     assert "Tablet " not in result.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
 def test_a_full_disk_is_a_line_and_no_traceback() -> None:
     done = subprocess.run([sys.executable, "-m", "kudu_storage", "replay", str(S01), "--out", "/dev/full"],

@@ -187,6 +187,7 @@ def test_usage_errors_say_what_is_wrong(replicas: tuple[Path, Path, Path], tmp_p
 
 
 # -- real servers ------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_replicas_of_real_servers_are_found_by_tablet_and_data_directories(tmp_path: Path) -> None:
     server = next(s for s in golden_servers() if s.name == "many-rowsets-part")
     one, other = (server.unpack(tmp_path / name) for name in ("one", "other"))

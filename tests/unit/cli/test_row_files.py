@@ -128,6 +128,7 @@ def test_a_full_disk_leaves_no_partial_output_file(command: list[str], tmp_path:
     assert os.listdir(tmp_path) == ["old.csv"] and (tmp_path / "old.csv").read_bytes() == b"older"
 
 
+@pytest.mark.slow
 def test_a_write_that_fails_halfway_ends_the_process_with_1(tablet: tuple[Path, str], tmp_path: Path) -> None:
     """A limit on the size of files fails a write as a full disk does."""
     log = tablet[0] / "wals" / tablet[1]

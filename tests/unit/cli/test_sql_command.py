@@ -110,6 +110,7 @@ def test_text_stays_text(source, form, printed):
     assert succeeds("sql", source, "-- all\nfrom people order by id", "--format", form) == printed
 
 
+@pytest.mark.slow
 @pytest.mark.frames
 def test_every_type_of_result_can_be_written(source):
     query = ("select sum(id) s, 1.50 d, true b, null n, [1, 2] l, 1 a, 2 a, 'x'::blob x, 255::utinyint u, "
@@ -129,6 +130,7 @@ def test_parquet_keeps_duckdbs_types(source, tmp_path):
     assert pyarrow.parquet.read_table(out).to_pylist() == [{"a": [1, 2], "a_1": datetime.datetime(2026, 1, 2)}]
 
 
+@pytest.mark.slow
 @pytest.mark.frames
 def test_the_statement_type_distinguishes_a_result_from_a_status(source):
     script = 'set threads = 1; prepare p as select count(*) as "Count" from people; execute p'
@@ -138,6 +140,7 @@ def test_the_statement_type_distinguishes_a_result_from_a_status(source):
     assert "only one result" in refusal("sql", source, "select 1; select 2", "--format=json")
 
 
+@pytest.mark.slow
 @pytest.mark.frames
 def test_a_file_is_complete_or_unchanged(source, tmp_path):
     out = tmp_path / "out.json"

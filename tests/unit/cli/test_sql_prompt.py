@@ -62,6 +62,7 @@ def test_the_encoding_of_a_script_is_detected(encoding, mark):
     assert list(read_lines(io.BytesIO((mark + "".join(lines)).encode(encoding)))) == lines
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("script", "error"), [
     ("\r\nselect 1,\r\n'ö'".encode("cp1252"), ":3: the statement is not UTF-8"),
     (b"select 1\0 where false", ":1: the statement is not UTF-8"),
@@ -113,6 +114,7 @@ def test_vertical_rows_are_escaped_and_numbered_across_pages():
         "-[ row 1 ]-", r"a\n  \u001b", "-[ row 2 ]-", r"a\n  b"]
 
 
+@pytest.mark.slow
 def test_what_cannot_take_effect_is_refused(source, tmp_path):
     for arguments, reason in [(["--writable"], "directories are only read"), (["-f", __file__], "either a QUERY"),
                               (["--writable", "--at=2026-01-01T00:00:00Z"], "with --at"), (["-f", "absent"], "absent")]:

@@ -105,6 +105,7 @@ def test_long_fields_are_cut_at_any_depth_even_inside_a_character() -> None:
     assert b"\xc3<truncated>" in header.SerializeToString()
 
 
+@pytest.mark.slow
 def test_dump_follows_alters_in_file_order(tmp_path: Path) -> None:
     log = next(log for log in map(random_log, range(200))
                if log.ops_by_type["ALTER_SCHEMA_OP"] > 2 and not log.replaced and len(log.segments) == 1)

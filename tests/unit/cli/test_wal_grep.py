@@ -98,6 +98,7 @@ def commit_outcomes(log: RandomLog) -> Counter[str]:
                    for op in results)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_export_says_of_every_row_operation_what_became_of_it(seed: int, tmp_path: Path) -> None:
     log = random_log(seed)
@@ -110,6 +111,7 @@ def test_export_says_of_every_row_operation_what_became_of_it(seed: int, tmp_pat
     assert {(r["term"], r["index"]) for r in rows} == writes
 
 
+@pytest.mark.slow
 def test_all_formats_hold_the_same_rows(tmp_path: Path) -> None:
     pa = pytest.importorskip("pyarrow")
     parquet = pytest.importorskip("pyarrow.parquet")

@@ -259,6 +259,7 @@ def test_warnings_name_the_servers_and_leave_the_cluster_healthy():
         assert expected in said
 
 
+@pytest.mark.slow
 def test_any_mix_of_faults_is_an_error_exactly_when_ksck_says_so():
     rng = random.Random(1)
     faults = [lambda made, uuid: made.down(uuid), lambda made, uuid: made.replicas(uuid, "FAILED"),

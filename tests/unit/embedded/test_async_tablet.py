@@ -3,7 +3,9 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import itertools
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pyarrow
 import pytest
@@ -132,3 +134,62 @@ def test_a_dropped_table_unlocks_its_directory(tmp_path):
     gc.collect()
     with Tablet.open(tmp_path) as tablet:
         assert tablet.to_dicts() == [{"id": 1, "n": 1}]
+
+
+def test_a_cancelled_frame_stops_and_never_overwrites_a_later_write(tablet):
+    is_reading, may_go_on, read_count = threading.Event(), threading.Event(), itertools.count()
+    part = pyarrow.record_batch({"id": range(50_000), "n": [0] * 50_000})
+
+    def parts():
+        while next(read_count) < 100:
+            is_reading.set()
+            may_go_on.wait(WAIT_S)
+            yield part
+
+    async def main():
+        table = AsyncTablet(tablet)
+        writing = asyncio.create_task(table.upsert_arrow(pyarrow.RecordBatchReader.from_batches(part.schema, parts())))
+        await asyncio.to_thread(is_reading.wait, WAIT_S)
+        writing.cancel()
+        await asyncio.wait([writing])
+        later = table.upsert((1, 1))
+        await table.get(1)
+        may_go_on.set()
+        await later
+
+    asyncio.run(main())
+    assert tablet.get(1) == (1, 1) and next(read_count) < 5
+
+
+def test_no_call_waits_for_the_programs_executor_and_no_read_for_waiting_writes(tablet):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def hold():
+        with tablet.transaction():
+            has_begun.set()
+            may_end.wait(WAIT_S)
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        table, holding = AsyncTablet(tablet), asyncio.get_running_loop().run_in_executor(None, hold)
+        has_begun.wait(WAIT_S)
+        frames = [asyncio.create_task(table.upsert_arrow(pyarrow.table({"id": [key]}))) for key in range(40)]
+        assert await table.get(1, timeout=WAIT_S / 2) is None and await table.count() == 0
+        with pytest.raises(WaitTimeout):
+            await table.upsert_arrow(pyarrow.table({"id": [0]}), timeout="10ms")
+        may_end.set()
+        assert await asyncio.gather(holding, *frames) == [None] + [1] * 40
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_close_still_closes(tmp_path):
+    async def main():
+        table = await AsyncTablet.open(tmp_path, create=SCHEMA)
+        closing = asyncio.create_task(table.close())
+        await asyncio.sleep(0)
+        closing.cancel()
+        await asyncio.wait([closing])
+        assert closing.cancelled() and table.blocking.closed
+
+    asyncio.run(main())

@@ -89,6 +89,7 @@ def test_a_dropped_session_reports_its_unflushed_operations(tmp_path: Path, capl
         assert "1 row operations" in caplog.text and "garbage collected" in caplog.text
 
 
+@pytest.mark.slow
 def test_the_end_of_the_program_flushes_background_sessions(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text("""
 import sys

@@ -82,6 +82,7 @@ def test_opening_collects_nothing_of_a_few_long_runs_or_without_being_asked(tmp_
     assert (tmp_path / "log" / "wal-000000001").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "updates"), [(None, False), (KEY, True)], ids=["inserts", "encrypted updates"])
 def test_a_tablets_files_rowsets_and_block_records_stay_few(tmp_path, monkeypatch, key, updates):
     monkeypatch.setattr(overdue, "_UNDO_FILES_MAX", 3)

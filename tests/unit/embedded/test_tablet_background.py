@@ -278,6 +278,7 @@ def test_a_writer_waiting_for_memory_fails_when_the_tablet_is_closed(full_tablet
     assert [type(error) for error in outcome] == [TabletClosed]
 
 
+@pytest.mark.slow
 def test_many_tablets_have_one_thread_for_their_maintenance(tmp_path: Path, scheduler: Scheduler) -> None:
     before = threading.active_count()
     with contextlib.ExitStack() as stack:
@@ -336,6 +337,7 @@ def run_process(tmp_path: Path, script: str, *, early: bool = False) -> subproce
                           check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("early", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(("script", "code", "said"), [
     ("", 0, ""), ("sys.exit(3)", 3, ""), ("raise KeyboardInterrupt", -2, "KeyboardInterrupt"),

@@ -51,6 +51,7 @@ def rows_at(tablet, checkpoint):
     return sorted(tablet.scanner().set_snapshot(checkpoint.timestamp).read_all_tuples())
 
 
+@pytest.mark.slow
 def test_a_consumer_that_is_killed_anywhere_holds_the_snapshot_of_each_checkpoint(tablet):
     rng, mirror = random.Random(0), Mirror()
     for step in range(25):

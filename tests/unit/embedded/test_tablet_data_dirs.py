@@ -108,6 +108,7 @@ def tablet_in(place: Place, number: int, names: Iterator[str]) -> Tablet:
 
 
 # -- laying out and spreading ------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_blocks_spread_over_the_tablets_directories(place: Place) -> None:
     model = Model()
     with place.create("all") as tablet:
@@ -279,6 +280,7 @@ def test_one_table_is_chosen_by_its_name(place: Place) -> None:
         assert tablet.table_name == "b"
 
 
+@pytest.mark.slow
 def test_threads_open_and_close_tablets_of_one_file_system(place: Place) -> None:
     names = [f"t{number}" for number in range(4)]
     models = {name: Model() for name in names}
@@ -417,6 +419,7 @@ def test_maintenance_of_other_tablets_continues_after_one_fails(place: Place) ->
         broken.close()
 
 
+@pytest.mark.slow
 def test_a_directory_missing_at_open_is_treated_as_failed(place: Place) -> None:
     models = [Model(), Model()]
     names = (f"t{number}" for number in range(1000))
@@ -520,6 +523,7 @@ def test_a_full_file_system_gets_another_directory(tmp_path: Path, monkeypatch: 
         check_rows(tablet, model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["make_dir", "rename", "sync_dir"])
 @pytest.mark.sampled
 def test_a_failed_addition_of_directories_is_retried(call: str, tmp_path: Path) -> None:

@@ -211,6 +211,7 @@ class AlteringHistory(History):
         altering_model.alter(tablet, model, self.rng)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history_type", [History, AlteringHistory])
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + HISTORIES))
 @pytest.mark.sampled

@@ -91,6 +91,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.real_kernel
 @pytest.mark.parametrize("others", ["alone", "flushing"])
 @pytest.mark.parametrize("seed", range(3))

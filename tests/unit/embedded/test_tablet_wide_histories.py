@@ -165,6 +165,7 @@ def copy_holes(one: str, other: str) -> None:
             os.pwrite(made.fileno(), os.pread(file.fileno(), at - first, first), first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_history_of_a_random_schema_agrees_with_the_model(seed: int, tmp_path: Path, clock: Clock) -> None:
     history = History(tmp_path / "t", seed, clock)

@@ -59,6 +59,7 @@ def orphan_of(kind: str, path: Path, how: str) -> Iterator[None]:
             os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.slow
 @pytest.mark.real_kernel
 @pytest.mark.parametrize("how", ["fork", "exec", "fork of C"])
 @pytest.mark.sampled
@@ -67,6 +68,7 @@ def test_a_log_opens_while_children_of_its_killed_owner_live(how: str, tmp_path:
         assert list(log.payloads()) == [b"kept"]
 
 
+@pytest.mark.slow
 @pytest.mark.real_kernel
 def test_a_tablet_opens_while_children_of_its_killed_owner_live(tmp_path: Path) -> None:
     from kudu_storage.schema.builder import SchemaBuilder

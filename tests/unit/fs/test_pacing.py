@@ -143,6 +143,7 @@ print(awaited_ago_s(device + 1))
 """
 
 
+@pytest.mark.slow
 def test_only_small_synced_writes_throttle_bulk_writes_and_only_on_their_device(tmp_path: Path) -> None:
     """In a process of its own, where no other test has synced a log."""
     reported = subprocess.run([sys.executable, "-c", AWAITED, str(tmp_path)], check=True, capture_output=True,

@@ -78,6 +78,7 @@ def test_a_tablet_has_the_same_rows_as_a_plain_one_and_writes_no_plaintext(block
     assert not writes_marker(disk) and not files_with_marker(root) and not reused_keystreams(disk)
 
 
+@pytest.mark.slow
 def test_the_containers_of_earlier_openings_do_not_pile_up(tmp_path: Path) -> None:
     filled_tablet(tmp_path, key=KEY).close()
     for number in range(100, 108):
@@ -166,6 +167,7 @@ def test_sql_does_not_spill_encrypted_rows_to_disk(key: bytes | None, tmp_path: 
         assert found.sql(query).fetchall() == found.duckdb().sql(query).fetchall() == [(100, bool(key))]
 
 
+@pytest.mark.slow
 def test_replicas_with_different_keys_exchange_a_snapshot(tmp_path: Path) -> None:
     disk, values = RecordingDisk(), [f"{number}{MARKER * 2000}" for number in range(30)]
 

@@ -20,6 +20,7 @@ from consensus.raft.status import PeerStatus
 from consensus.transport.vitals import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
 from kudu_servers.master import Master
 from kudu_servers.master.state import load_history, tservers
+from kudu_servers.master.views import overview  # noqa: F401  # It copies a constant that the tests patch.
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage.client import aio
 from kudu_storage.common.durations import Durations
@@ -104,6 +105,7 @@ async def test_a_server_that_a_restarted_master_has_never_seen_is_named(tmp_path
         assert "do not report them" in await text_at(master.pages_url)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_lag_and_a_full_disk_are_warnings_and_what_servers_claim_stays_text(tmp_path):
     async with simulated(tmp_path) as (master, (leader, second, third)):
@@ -125,6 +127,7 @@ async def test_lag_and_a_full_disk_are_warnings_and_what_servers_claim_stays_tex
         assert markup.decode() in Document(pages[""]).texts
 
 
+@pytest.mark.slow
 @in_loop
 async def test_the_largest_numbers_that_a_heartbeat_can_carry_break_no_page(tmp_path):
     most = 2**64 - 1
@@ -200,6 +203,7 @@ def test_history_has_rates_by_the_servers_clocks_and_keeps_an_hour():
     assert len(history.samples) * load_history.INTERVAL_S == 3600 and not history.loads
 
 
+@pytest.mark.slow
 @in_loop
 async def test_each_master_learns_load_disks_and_lag_from_real_heartbeats(tmp_path):
     def totals(master):

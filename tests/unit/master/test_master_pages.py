@@ -84,6 +84,7 @@ async def test_tables_link_to_their_leaders_and_their_health_follows_the_servers
         assert (await text_at(f"{master.pages_url}table?id={table['table_id']}")).count("LOST") >= 4
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_master_that_does_not_lead_says_so_and_links_to_the_others(tmp_path):
     addresses = [reserve_address() for _ in range(2)]

@@ -108,6 +108,7 @@ def test_a_leader_steps_down_for_its_successor_on_its_machine_while_another_move
     assert leader_must_step_down(on_machines("A+r B+r C+ D+", names), b"A", 3) == expected
 
 
+@pytest.mark.slow
 def test_each_group_ends_with_one_replica_on_each_of_three_machines() -> None:
     kinds = [(group(word)[0], name) for word in ("B+", "B+r", "B-", "Bx", "b+", "b-") for name in "xyz"]
     uuids = (b"%d" % number for number in itertools.count())

@@ -85,6 +85,7 @@ def test_other_ranges_are_built_around_and_expire_only_in_full():
     assert planner.expired(ranges, [NOW + 999 * DAY_S, NOW]) == old[:1]
 
 
+@pytest.mark.slow
 def test_changed_policies_leave_no_gap_and_take_their_steps_when_announced():
     for seed in range(20):
         rng, now, ranges = random.Random(seed), at("2011-09-30"), []

@@ -1,6 +1,7 @@
 """`master unsafe_rebuild`: what it concludes from replicas that disagree, and what a power cut leaves."""
 from __future__ import annotations
 
+import pytest
 from support.effort import some
 from support.files.crash_disk import CrashedDirectory, each_state, fates
 
@@ -114,6 +115,7 @@ def test_a_table_is_replaced_in_a_catalog_and_keeps_its_owner(tmp_path):
     assert {key: one.table_id for key, one in stored(tmp_path, Entry.TABLET).items()} == {b"2": b"O", b"3": b"third"}
 
 
+@pytest.mark.slow
 def test_a_power_cut_leaves_the_whole_catalog_or_directories_for_another_run(tmp_path):
     rebuilt, disk, reruns = rebuilt_from(replica("1")), RecordingDisk(), set()
     (root := tmp_path / "master").mkdir()

@@ -4,6 +4,7 @@ from __future__ import annotations
 import gc
 import struct
 
+import pytest
 from support.tablet.delta_rows import SCHEMA
 from support.tablet.memrows import MemRows
 
@@ -20,6 +21,7 @@ def filled():
     return rows
 
 
+@pytest.mark.slow
 def test_freed_chunks_are_kept_only_on_request_and_then_reused():
     def change():
         gc.collect()

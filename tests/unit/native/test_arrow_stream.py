@@ -45,6 +45,7 @@ def test_narrow_decimals_keep_their_width_and_their_values() -> None:
     assert {field.type.bit_width for field in table.schema if pa.types.is_decimal(field.type)} == {32, 64, 128}
 
 
+@pytest.mark.slow
 @given(st.lists(rows_of(ALL_TYPES, max_size=10), max_size=3))
 def test_arrow_has_the_values_of_the_tuples(batches: list[list[tuple[Any, ...]]]) -> None:
     blocks = [ColumnBlock.from_tuples(ALL_TYPES, rows) for rows in batches]

@@ -41,6 +41,7 @@ for kind in native_classes():
 """
 
 
+@pytest.mark.slow
 def test_no_bare_object_crashes_when_it_is_copied_read_or_called(tmp_path: Path) -> None:
     # Some methods take 0 for a descriptor, and b"a" for a path.
     done = subprocess.run([sys.executable, "-c", USE_ALL], stdin=subprocess.DEVNULL, cwd=tmp_path, capture_output=True,

@@ -42,6 +42,7 @@ def spread_rows(draw: st.DrawFn) -> list[list[Row]]:
     return [by_key(rows) for rows in sources]
 
 
+@pytest.mark.slow
 @given(spread_rows(), st.integers(1, 5), st.integers(1, 7), st.booleans())
 def test_rows_of_all_sources_come_out_by_key(sources: list[list[Row]], size: int, batch: int, told: bool) -> None:
     lower = [encoded_keys(next(in_blocks(SCHEMA, rows, 1)), KEYS)[0] if rows and told else None for rows in sources]
@@ -132,6 +133,7 @@ def test_in_a_diff_scan_the_dead_row_of_a_key_gives_way() -> None:
         assert [r for block in merged for r in block.to_tuples()] == [(1, False), (2, False), (3, True)]
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_keys_are_encoded_as_the_specification_says(data: st.DataObject) -> None:
     keys = [i for i, c in enumerate(ALL_TYPES) if not c.nullable and c.type.name not in ("BOOL", "FLOAT", "DOUBLE")]

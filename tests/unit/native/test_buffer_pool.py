@@ -57,6 +57,7 @@ def test_blocks_of_deltas_reuse_the_buffers_that_they_give_to_the_pool() -> None
     assert kept[2] == kept[1]
 
 
+@pytest.mark.slow
 def test_no_two_blocks_share_a_buffer() -> None:
     for _ in range(3):
         blocks = [one_column("INT64", *range(at, at + ROWS), nullable=False) for at in range(5)]
@@ -78,6 +79,7 @@ def test_the_memory_kept_by_the_pool_is_bounded() -> None:
     assert buffer_pool.kept_bytes() <= 64 * MIB
 
 
+@pytest.mark.slow
 def test_threads_may_take_and_give_at_once() -> None:
     wrong: list[int] = []
 

@@ -16,6 +16,7 @@ from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.schema import Schema
 
 
+@pytest.mark.slow
 @given(rows_of(ALL_TYPES))
 def test_tuples_come_back_as_they_went_in(rows: list[tuple[Any, ...]]) -> None:
     block = ColumnBlock.from_tuples(ALL_TYPES, rows)

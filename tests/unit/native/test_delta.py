@@ -101,6 +101,7 @@ def test_any_bytes_are_decoded_or_refused(data: bytes) -> None:
     assert DeltaRun.decode(again.take(), undo=False).to_list() == [(row, timestamp, kind, cells)]
 
 
+@pytest.mark.slow
 @UNHURRIED
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1) | st.integers(0, 3), U64 | st.integers(0, 3), changes())),
        st.booleans())

@@ -70,6 +70,7 @@ def part_of(block: ColumnBlock, first: int, end: int) -> ColumnBlock:
 BASE = rows_block(ROWS)
 
 
+@pytest.mark.slow
 @UNHURRIED
 @given(st.lists(deltas(True), max_size=3), st.lists(deltas(False), max_size=3), deltas(False), SNAPSHOTS,
        st.integers(1, ROWS))
@@ -162,6 +163,7 @@ def test_a_batch_of_no_rows_has_none() -> None:
 
 
 # -- histories that make sense: a rowset flushed at some point, read at others -----------------------------------------
+@pytest.mark.slow
 @settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots(), snapshots(), st.integers(0, 3))
 def test_a_flushed_rowset_shows_each_row_as_it_was(

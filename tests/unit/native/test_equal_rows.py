@@ -17,6 +17,7 @@ from kudu_storage.schema.schema import Schema
 COLUMNS = Schema(tuple(column for column in ALL_TYPES if column.name in {"id", "c_int64", "n_string", "n_double"}))
 
 
+@pytest.mark.slow
 @given(rows_of(COLUMNS, 6), rows_of(COLUMNS, 3), st.integers(0, 6))
 def test_rows_are_equal_up_to_the_first_cell_that_differs(
         rows: list[tuple[Any, ...]], others: list[tuple[Any, ...]], kept: int) -> None:

@@ -107,6 +107,7 @@ def test_a_memrowset_that_is_neither_shared_nor_frozen_is_not_scanned() -> None:
 
 
 # -- snapshots ---------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots())
 def test_rows_are_shown_as_they_were(rows: list[list[twin.Op]], snapshot: Snapshot, since: Snapshot) -> None:
@@ -169,6 +170,7 @@ def test_a_scan_goes_on_while_rows_are_inserted_between_its_blocks() -> None:
     assert found == [10 * k for k in range(500)]
 
 
+@pytest.mark.slow
 def test_readers_see_whole_operations_while_a_writer_writes() -> None:
     """Each operation inserts a row and sets `small` of a few; a snapshot of complete ones shows exactly those."""
     rows, operations = MemRows(SCHEMA), 1500
@@ -217,6 +219,7 @@ def flushed(rows: MemRows, snapshot: Snapshot, rows_max: int, mark: int = 0) \
     return blocks, keys, undo.take(), redo.take(), live
 
 
+@pytest.mark.slow
 @settings(UNHURRIED, max_examples=tries(300))
 @given(histories(), snapshots(), st.integers(1, 4), st.integers(0, 17) | st.just(0))
 def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot: Snapshot, batch: int,
@@ -236,6 +239,7 @@ def test_a_flush_writes_what_the_twin_writes(rows: list[list[twin.Op]], snapshot
     assert live == sum(not row.redos for _, row in expected)
 
 
+@pytest.mark.slow
 @settings(UNHURRIED, max_examples=tries(200))
 @given(histories(), snapshots(), snapshots(), snapshots(), st.integers(1, 3))
 def test_a_flushed_rowset_reads_like_the_memrowset(rows: list[list[twin.Op]], flush_at: Snapshot, until: Snapshot,

@@ -26,6 +26,7 @@ def plain_checksum(block: ColumnBlock) -> int:
     return total % 2**64
 
 
+@pytest.mark.slow
 @given(rows_of(ALL_TYPES))
 def test_checksum_is_the_sum_over_rows_of_the_crc_of_their_cells(rows: list[tuple[Any, ...]]) -> None:
     block = ColumnBlock.from_tuples(ALL_TYPES, rows)

@@ -57,6 +57,7 @@ def test_a_row_has_the_hash_that_openssl_computes() -> None:
     assert row_hash(one_column("BINARY", b"abc")).to_bytes(16, "little").hex() == "18c062e656def212f2a0508fb4d80169"
 
 
+@pytest.mark.slow
 @given(rows_of(ALL_TYPES))
 def test_the_hash_is_the_sum_over_rows_of_the_siphash_of_their_cells(rows: list[tuple[Any, ...]]) -> None:
     block = ColumnBlock.from_tuples(ALL_TYPES, rows)

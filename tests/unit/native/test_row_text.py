@@ -65,6 +65,7 @@ def single_cell(block: ColumnBlock) -> str:
 
 
 # -- JSON lines --------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @given(rows_of(ALL_TYPES))
 def test_json_parses_back_to_the_rows(rows: list[tuple[Any, ...]]) -> None:
     text = jsonl(ColumnBlock.from_tuples(ALL_TYPES, rows))
@@ -269,6 +270,7 @@ def test_doubles_are_written_as_repr_has_them(value: float) -> None:
     assert double_text(value) == repr(value)
 
 
+@pytest.mark.slow
 def test_doubles_of_random_bits_and_at_every_power_of_two_are_written_as_repr_has_them() -> None:
     rng = random.Random(20)
     patterns = [rng.getrandbits(64) for _ in range(50_000)]

@@ -119,6 +119,7 @@ async def test_a_restart_resets_counters_and_a_tombstone_has_no_entity(tmp_path)
             ONE: {"rows_upserted": 0, "live_row_count": 3}, "kudu.tabletserver": {"tablets_num_stopped": 1}}
 
 
+@pytest.mark.slow
 @in_loop
 async def test_writes_rejected_for_memory_are_counted(tmp_path):
     async with served(tmp_path, enable_maintenance_manager=False, memory_limit_hard_bytes=16 << 20) as (server, caller):

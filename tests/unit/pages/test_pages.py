@@ -66,6 +66,7 @@ async def flush(server):
 
 
 # -- what is shown -----------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @pytest.mark.parametrize(("redact", "error"), [
     *((redact, "the row with key {key} is live in two rowsets") for redact in ("all", "log", "none")),
     ("all", "the rows of a rowset are not in key order at key {key}")])
@@ -93,6 +94,7 @@ async def test_names_stay_text_and_rows_and_sensitive_flags_follow_redact(tmp_pa
         assert flag.value == (f"u{SECRET}" if redact == "none" else "<redacted>")
 
 
+@pytest.mark.slow
 @in_loop
 async def test_anchors_say_who_holds_which_segments_and_a_collection_frees_just_those(tmp_path):
     async with served(tmp_path, enable_maintenance_manager=False, log_segment_size_mb=1,
@@ -269,6 +271,7 @@ async def test_idle_connections_are_evicted_for_new_ones(tmp_path, monkeypatch):
             writer.close()
 
 
+@pytest.mark.slow
 @in_loop
 async def test_pages_respond_while_their_replica_is_deleted(tmp_path):
     async def come_and_go():
@@ -290,6 +293,7 @@ async def test_pages_respond_while_their_replica_is_deleted(tmp_path):
                              *(read(path + "?id={}", 200, 404, 503) for path in ("tablet", "log-anchors")))
 
 
+@pytest.mark.slow
 @in_loop
 async def test_bad_requests_are_refused_and_none_fails_a_page(tmp_path):
     async with served(tmp_path) as (server, caller):
@@ -384,6 +388,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_server_loads_no_library_unasked_and_gives_spans_to_a_hosts_provider(tmp_path):
     done = subprocess.run([sys.executable, "-c", f"import sys; sys.path[:] = {sys.path!r}\n{_FRESH_PROCESS}", *ALONE,
                            f"--fs_wal_dir={tmp_path}"], capture_output=True, text=True, timeout=120, check=False)

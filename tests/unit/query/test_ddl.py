@@ -97,6 +97,7 @@ def test_other_statements_are_left_to_duckdb(text):
     assert parse_ddl(text, lambda name: name == ["mine"]) is None
 
 
+@pytest.mark.slow
 def test_mutated_statements_are_parsed_or_refused():
     draw, outcomes = random.Random(1), Counter()
     samples = [re.findall(r"\w+\s*|\W", text) for text in (*PARSED, *REFUSED)]
@@ -207,6 +208,7 @@ def test_impalas_other_statements_and_its_databases_are_refused_by_name(tmp_path
                           "SELECT count(*) FROM duckdb_tables()", writable=writable).fetchall() == [(0,)]
 
 
+@pytest.mark.sampled
 @pytest.mark.frames
 @pytest.mark.parametrize(("zone", "column", "is_warned"), [
     ("Asia/Shanghai", "TIMESTAMP DEFAULT '2026-02-01'", True),

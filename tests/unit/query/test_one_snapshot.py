@@ -81,6 +81,7 @@ def test_each_run_reads_a_new_snapshot(sql, scans):
         assert run() == [(batch, batch)]
 
 
+@pytest.mark.slow
 def test_a_result_that_is_being_fetched_keeps_its_snapshot_while_a_relation_is_made(sql, scans):
     sql.execute("select batch from t, range(200000) union all select batch from t")
     assert (sql.fetchone(), len(scans)) == ((0,), 1)

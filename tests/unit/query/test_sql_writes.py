@@ -115,6 +115,7 @@ def rows_of(tablet):
     return sorted(tablet.scanner().read_all_tuples())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("statement", "count", "rows"), WRITES)
 def test_a_statement_runs_once_and_at_once(tablet, statement, count, rows):
     result = tablet.sql(statement, writable=True)
@@ -190,6 +191,7 @@ def test_a_tablet_shows_its_definition_and_is_altered(tablet):
     assert tablet.sql("alter table t drop column x", writable=True).columns == ["summary"]
 
 
+@pytest.mark.slow
 def test_any_text_is_parsed_or_refused():
     generator, parsed = random.Random(1), 0
     statements = [re.findall(r"\w+|\S", statement) for statement, *_ in WRITES + REFUSED]

@@ -64,6 +64,7 @@ def new_pipe():
         os.close(descriptor)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("setting", "source"), list(itertools.product(SETTINGS, INPUTS)))
 def test_files_pipes_collations_and_time_zones(ours, tmp_path, new_pipe, setting, source):

@@ -108,6 +108,7 @@ def check_spoilt_archives(life: Life, count: int) -> None:
     assert refused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(12)))
 def test_a_rebuild_has_the_rows_of_its_time_or_is_refused_for_a_spoilt_archive(tmp_path: Path, seed: int) -> None:
     life = lived(tmp_path, seed)
@@ -123,6 +124,7 @@ def test_the_same_holds_when_the_writer_is_killed(tmp_path: Path, seed: int) -> 
     check_spoilt_archives(life, 8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(8)))
 def test_an_intact_tablet_is_rebuilt_as_far_back_as_its_history_goes(tmp_path: Path, seed: int) -> None:
     life = Life.begin(tmp_path, seed)

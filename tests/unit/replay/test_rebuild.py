@@ -44,6 +44,7 @@ def same_at(times: list[int], before: Replay, after: Replay) -> None:
         assert after.tablet.count_and_checksum(at=at) == before.tablet.count_and_checksum(at=at)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("case", LOGS)
 def test_a_replica_whose_blocks_are_lost_comes_back_from_its_log(case: str, tmp_path: Path) -> None:
     for files in replicas(case):
@@ -166,6 +167,7 @@ def test_existing_files_are_never_overwritten(tmp_path: Path) -> None:
     assert {path: path.read_bytes() for path in kept} == kept
 
 
+@pytest.mark.slow
 def test_a_failure_at_any_step_leaves_no_tablet_and_allows_a_retry(tmp_path: Path) -> None:
     files = replicas("s14_replicate_without_commit")[0]
     expected, digest = replay_files(files).report, digest_of(replay_files(files))

@@ -14,6 +14,7 @@ from kudu_storage.replay import replay
 ROWS = 31_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_type", ["int32", "string"])
 def test_a_threaded_checksum_counts_each_row_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
                                                   key_type: str) -> None:

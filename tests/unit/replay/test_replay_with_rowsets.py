@@ -56,6 +56,7 @@ def cut_at(path: Path, offset: int) -> None:
         file.truncate(size)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tablet", TABLETS)
 def test_pending_operations_do_what_their_lost_commits_said(root: Path, tablet: str) -> None:
     path, found = batches(root, tablet)

@@ -406,7 +406,8 @@ async def test_a_malformed_request_is_refused_and_stops_nothing(tmp_path):
 @in_loop
 async def test_a_followers_read_begins_again_if_a_snapshot_replaces_the_state_that_it_waits_for(tmp_path, read):
     async def interrupted(index, deadline_s):
-        del follower._agreed
+        if vars(follower).pop("_agreed", None) is None:
+            return await follower._agreed(index, deadline_s)
         raise follower._member.not_leader()     # as _agreed() does while the snapshot is installed
 
     async with Members(tmp_path) as group:

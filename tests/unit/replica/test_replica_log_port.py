@@ -232,6 +232,7 @@ def entries_of(found: Slice) -> bytes:
     return found.payload.write_to(cast(Any, Entries()), found.runs)
 
 
+@pytest.mark.slow
 def test_a_fetch_has_no_holes_wherever_it_must_stop(ported: Any) -> None:
     async def test(p: Port) -> None:
         first, sizes = 1, []

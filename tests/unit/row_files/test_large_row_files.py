@@ -46,6 +46,7 @@ def saved(tmp_path: Path) -> Callable[[str | bytes], Path]:
     return save
 
 
+@pytest.mark.slow
 def test_the_last_row_decides_for_the_whole_column(saved: Callable[[str | bytes], Path]) -> None:
     with open_rows(saved(lines("1.234 ", "5,6")), table(("v", kudu.double))) as rows:
         assert "decimal comma, by '5,6' in line 100002" in str(rows.form.columns[1])
@@ -54,6 +55,7 @@ def test_the_last_row_decides_for_the_whole_column(saved: Callable[[str | bytes]
         assert {str(value) for value in values(rows)} == {"2026-02-01", "2026-12-31"}
 
 
+@pytest.mark.slow
 def test_a_late_ambiguity_is_resolved_by_later_rows_or_reported(saved: Callable[[str | bytes], Path]) -> None:
     plain = "7" + " " * 12
     for last, more, found in ((";1,5", "", 1.5), (";1,234", "\n9;1,5", 1.234), (";1,234", "\n9;1.5", 1234.0)):
@@ -64,6 +66,7 @@ def test_a_late_ambiguity_is_resolved_by_later_rows_or_reported(saved: Callable[
         values(rows)
 
 
+@pytest.mark.slow
 def test_a_late_byte_determines_the_encoding(saved: Callable[[str | bytes], Path]) -> None:
     with open_rows(saved(lines("plain letters", "Müller").encode("cp1252")), table(("v", kudu.string))) as rows:
         assert rows.form.encoding == "ascii" and values(rows)[-1] == "Müller"
@@ -117,6 +120,7 @@ def test_a_pipe_is_read_once_and_an_ambiguous_start_needs_an_option() -> None:
             open_rows(path, table(("v", kudu.date)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start", "words"), [
     ('id;v\n1;"', "line 2: a quote opens in field 2, and none closes it in the rest of the file or in 16 MiB"),
     ("id;v\n1;", "line 2: the row has more than 16 MiB")])

@@ -86,6 +86,7 @@ def test_columns_are_left_out_or_named(tmp_path: Path) -> None:
         assert rows.form.left_out == ("x", "__index_level_0__")
 
 
+@pytest.mark.slow
 def test_a_corrupt_file_is_reported(tmp_path: Path) -> None:
     path = save(tmp_path / "rows.parquet", {"id": list(range(9999))})
     data = bytearray(path.read_bytes())

@@ -38,6 +38,7 @@ def visit_as_first_client(server):
     return visit(server, ConnectionOptions(credentials=showing(token(authn={"username": "alice"}))))[0].authentication
 
 
+@pytest.mark.slow
 def test_servers_one_step_apart_accept_each_other_and_the_last_step_excludes_the_old_ca():
     renewed = loaded(first().renewed(2 * DAY))
     started = rotated(renewed)

@@ -91,6 +91,7 @@ def test_keys_wait_for_the_first_client_that_encrypts():
     assert visit(server, ENCRYPTED)[1].is_encrypted
 
 
+@pytest.mark.slow
 def test_unsecured_local_server_does_not_import_cryptography(tmp_path):
     program = """if True:
         import asyncio, sys
@@ -177,6 +178,7 @@ def test_certificate_is_asked_for_again_at_half_of_its_life(monkeypatch):
     assert server.request
 
 
+@pytest.mark.slow
 def test_operators_files_prove_the_server_and_no_caller(tmp_path):
     ca = Authority(tmp_path / "ca")
     certificate, plain_key = ca.issue()

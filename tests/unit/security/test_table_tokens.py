@@ -77,6 +77,7 @@ def with_a_tablet(test):
     return wraps(test)(lambda server: asyncio.run(run(server)))
 
 
+@pytest.mark.slow
 @with_a_tablet
 async def test_only_a_live_token_of_this_user_and_table_opens_rows(server):
     raised = allowing()
@@ -90,6 +91,7 @@ async def test_only_a_live_token_of_this_user_and_table_opens_rows(server):
     assert "TABLET_NOT_FOUND" in await server.read("Scan", None, tablet_id=b"other")
 
 
+@pytest.mark.slow
 @with_a_tablet
 async def test_each_operation_needs_its_privileges_and_a_refused_write_leaves_nothing(server):
     assert await server.write(allowing("insert"), RowOp.INSERT, RowOp.UPDATE) == FINAL
@@ -103,6 +105,7 @@ async def test_each_operation_needs_its_privileges_and_a_refused_write_leaves_no
                 assert f"not authorized to {missing.upper()}: " in server.refusal
 
 
+@pytest.mark.slow
 @with_a_tablet
 async def test_column_without_a_privilege_is_not_read_in_any_way(server):
     only_v, key = allowing(columns=[1]), bytes(8)

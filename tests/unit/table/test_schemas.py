@@ -20,6 +20,10 @@ def test_each_form_gives_the_schema_of_the_builder(columns, key):
     assert schema_of(columns, key) == builder.build()
 
 
+def test_a_timestamp_is_kudus_unixtime_micros():
+    assert schema_of({"at": "timestamp key"}) == schema_of({"at": "unixtime_micros key"})
+
+
 @pytest.mark.parametrize(("columns", "key", "cause"), [
     ({"id": "int64"}, None, "needs a primary key"), (ARROW, None, "needs a primary key"),
     ({"id": "int64 key"}, "id", "given twice"), ({"id": "int64"}, "other", "not defined"),

@@ -95,6 +95,7 @@ def extra_bytes(directory: Path, rows: int) -> int:
         blocks.close()
 
 
+@pytest.mark.slow
 def test_a_merge_takes_memory_for_a_few_batches(tmp_path: Path) -> None:
     rows = 6000
     extra = extra_bytes(tmp_path / "t", rows)

@@ -54,6 +54,7 @@ def random_scanner(tablet: Tablet, moments: list[int], seed: int) -> Scanner:
     return scanner
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window_bytes", [300, 1 << 23])
 def test_it_reverses_the_ascending_scan_and_resumes_anywhere(filled: tuple[Tablet, list[int]], window_bytes: int,
                                                              monkeypatch: pytest.MonkeyPatch) -> None:

@@ -57,6 +57,7 @@ def rewrite_often(tablet, size_bytes=HISTORY_BYTES):
     return bodies[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(8)))
 def test_all_versions_survive_when_histories_go_through_scratch_space(tmp_path, monkeypatch, seed):
     rng, rows, states = random.Random(seed), {}, {}
@@ -104,6 +105,7 @@ def test_all_versions_survive_when_histories_go_through_scratch_space(tmp_path, 
         assert has_no_garbage(tablet)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 def test_no_operation_holds_the_whole_history_of_a_row(tmp_path, monkeypatch):
     monkeypatch.setattr(scratch, "CHUNK_BYTES", MIB // 2)

@@ -127,7 +127,7 @@ def test_an_action_of_another_tablet_is_refused() -> None:
 
 
 @pytest.mark.parametrize(("count", "text"), [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (5 << 40, "5.0 TiB"),
-                                             (5 << 50, "5120.0 TiB")])
+                                             (5 << 50, "5.0 PiB")])
 def test_sizes_are_formatted_for_people(count: int, text: str) -> None:
     assert size_text(count) == text
 

@@ -108,6 +108,7 @@ def test_get_finds_keys_of_each_type_and_encoding(tmp_path: Path, kind: str, cac
 
 
 # -- histories ---------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_get_sees_changes_in_files_and_in_memory_at_each_snapshot(tablet: Tablet) -> None:
     """Rowsets that overlap; updates, deletes and rows that came back; UNDO and REDO files and both kinds of memory."""
     rng = random.Random(3)
@@ -126,6 +127,7 @@ def test_get_sees_changes_in_files_and_in_memory_at_each_snapshot(tablet: Tablet
         check(tablet, [(key,) for key in range(-1, 401)], at)
 
 
+@pytest.mark.slow
 def test_get_finds_rows_among_many_disjoint_and_overlapping_rowsets(tablet: Tablet) -> None:
     for first in range(0, 900, 30):
         write(tablet, "insert", [row(key) for key in range(first, first + 30, 2)])
@@ -195,6 +197,7 @@ def test_a_forked_child_does_not_read_its_parents_tablet(tablet: Tablet) -> None
 
 
 # -- memory ------------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_decoded_blocks_count_against_the_block_cache(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual",
                        block_cache_size="1MiB") as tablet:
@@ -263,6 +266,7 @@ def test_get_is_correct_during_writes_flushes_and_compactions(tablet: Tablet) ->
 
 
 # -- corruption --------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_corrupt_blocks_raise_or_do_not_affect_the_result(tmp_path: Path) -> None:
     """Never another row, never a crash, also for keys whose blocks are whole."""
     with Tablet.create(tmp_path / "t", numbers(), durability="os", maintenance="manual") as tablet:

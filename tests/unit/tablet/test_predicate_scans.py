@@ -198,6 +198,7 @@ def small_zones(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(pruning, "ZONE_ROWS", (3, 8, pruning.ZONE_ROWS)[seed % 3])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", some(range(8), 4))
 @pytest.mark.usefixtures("small_zones")
@@ -230,6 +231,7 @@ def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schem
     tablet.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.usefixtures("small_zones")
 @pytest.mark.sampled
@@ -258,6 +260,7 @@ def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, see
     tablet.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_key_range_is_equivalent_to_the_predicates_that_it_absorbs(schema: Schema, seed: int) -> None:

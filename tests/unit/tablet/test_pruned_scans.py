@@ -113,6 +113,7 @@ def rowsets_of(tablet: MiniTablet) -> list[DiskRowSet]:
             for message in tablet.metadata.message.rowsets]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", some(range(60), 12))
 @pytest.mark.sampled
 def test_a_scan_returns_the_same_rows_with_and_without_skipping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,

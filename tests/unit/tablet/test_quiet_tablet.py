@@ -71,6 +71,7 @@ def stored_bytes(tablet: Tablet) -> int:
     return sum(map(maintenance.sizes.block_bytes, maintenance._blocks.live_blocks()))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_manual", [False, True])
 @pytest.mark.parametrize("is_reopened", [False, True])
 @pytest.mark.parametrize("deleted_count", [ROW_COUNT, ROW_COUNT - 10])
@@ -97,6 +98,7 @@ def test_overwritten_values_give_their_space_back_by_the_end_of_a_compaction(tab
     assert stored_bytes(tablet) < before // 5
 
 
+@pytest.mark.slow
 def test_the_sizes_of_deleted_blocks_are_forgotten(tablet: Tablet) -> None:
     for number in range(40):
         write(tablet, "update", [{"id": 0, "a": str(number), "b": ""}])

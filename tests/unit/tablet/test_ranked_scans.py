@@ -28,6 +28,7 @@ def first_rows(rows: list[tuple[Any, ...]], ranking: Ranking) -> list[tuple[Any,
     return [row[:len(ranking.order)] for row in rows[:ranking.limit]]
 
 
+@pytest.mark.slow
 def test_it_has_the_first_rows_of_the_whole_scan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 20)
     monkeypatch.setattr(tablet_scan, "_batch_rows", lambda *_: 16)

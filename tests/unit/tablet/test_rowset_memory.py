@@ -56,6 +56,7 @@ def directory(tmp_path_factory):
     return path
 
 
+@pytest.mark.slow
 def test_blocks_of_codewords_share_the_charge_for_their_dictionary(tmp_path):
     rows = pa.table({"id": range(200_000), "text": TEXTS.take([row % 4000 for row in range(200_000)])})
     with Tablet.create(tmp_path / "t", kudu.schema_builder_from(rows, "id").build(), durability="os",

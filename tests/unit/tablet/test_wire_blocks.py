@@ -139,6 +139,7 @@ def decoded_columns(schema: Schema, response: ColumnarResponse) -> list[tuple[An
     return decode_columnar(schema, response.row_count, response.columns).to_tuples()
 
 
+@pytest.mark.slow
 @given(st.lists(rows_of(ALL_TYPES), max_size=4), st.integers(0, 3000), st.booleans())
 def test_rows_round_trip_for_any_response_size(parts: list[list[tuple[Any, ...]]], bytes_max: int, pad: bool) -> None:
     scan = Given(ALL_TYPES, [ColumnBlock.from_tuples(ALL_TYPES, part) for part in parts])

@@ -41,6 +41,7 @@ def test_a_wide_tablet_merges_few_rowsets_and_not_those_that_are_as_large_as_it_
     assert pick_rowsets(disjoint, policy) is None
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 def test_a_flush_and_a_merge_of_many_columns_stay_within_their_bytes(tmp_path, monkeypatch):
     work_bytes, sizes, append = 12 * MIB, [], LogWritableBlock.append

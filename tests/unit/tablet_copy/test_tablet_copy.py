@@ -209,6 +209,7 @@ def test_a_flush_between_reading_superblock_and_log_makes_both_be_read_again(tmp
 
 
 # -- what goes wrong on the way ----------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_a_connection_that_is_cut_at_every_piece_costs_no_piece_twice(tmp_path: Path) -> None:
     roots = new_target(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:
@@ -415,6 +416,7 @@ def test_a_tablet_that_is_not_there_is_refused_in_kudus_words(tmp_path: Path) ->
 
 
 # -- directories that others use, too ----------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_a_copy_shares_directories_with_tablets_that_are_open(tmp_path: Path) -> None:
     roots = server_roots(tmp_path / "b")
     with filled(tmp_path / "a") as tablet:

@@ -234,6 +234,7 @@ def test_a_server_takes_nothing_that_claims_to_be_from_itself() -> None:
 
 
 # -- failures ----------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_an_unreachable_peer_is_reported_later_and_reached_when_it_starts() -> None:
     async def run() -> None:
         async with group("a") as (a,):

@@ -26,6 +26,7 @@ def committed_in(timeline):
     return indexes
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_quiet_replica_is_archived_and_a_failing_archive_is_reported(tmp_path):
     archive = tmp_path / "archive"

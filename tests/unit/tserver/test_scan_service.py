@@ -295,6 +295,7 @@ def test_a_short_range_in_many_rowsets_is_left_to_a_worker(tmp_path: Path) -> No
         asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resident_bytes", [0, served_scan.RESIDENT_BYTES_MAX])
 def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_only_resident_blocks(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, resident_bytes: int) -> None:
@@ -461,6 +462,7 @@ def test_without_memory_a_scan_is_refused_until_a_disconnected_client_has_lost_i
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_requests_above_a_limit_get_the_limit_in_the_error(tablet: Tablet) -> None:
     too_much = {
         COLUMN_COUNT_MAX: {"projected_columns": [DELETED] * (COLUMN_COUNT_MAX + 1)},
@@ -665,6 +667,7 @@ def spoiled_call(luck: random.Random, asked: Any) -> tuple[str, bytes]:
     return method, bytes(data)
 
 
+@pytest.mark.slow
 def test_no_request_breaks_a_handler_or_fails_a_tablet(tmp_path: Path) -> None:
     outcomes: Counter[int] = Counter()
 

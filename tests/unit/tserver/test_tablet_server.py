@@ -124,6 +124,7 @@ async def test_nothing_holds_a_tombstoned_tablet(tmp_path: Path) -> None:
         await until_result(server.states, lambda _: gc.collect() >= 0 and tablet() is None)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_copy_replaces_a_tombstone_or_a_replica_of_no_later_term(tmp_path: Path) -> None:
     async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as target:
@@ -211,6 +212,7 @@ def flip(path: Path, at: int = -9) -> None:
     path.write_bytes(data)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_replica_that_lacks_a_part_fails_alone_gives_no_vote_and_can_be_replaced(tmp_path: Path) -> None:
     harms: dict[int, tuple[str, Callable[[Path], None]]] = {
@@ -276,6 +278,7 @@ async def test_an_invalid_tablet_is_refused_and_leaves_nothing(tmp_path: Path) -
     assert not list(tmp_path.glob("*-meta/*"))
 
 
+@pytest.mark.slow
 @in_loop
 async def test_corrupt_requests_get_a_response(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     luck, parsed = random.Random(1), 0

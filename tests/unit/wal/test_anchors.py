@@ -279,6 +279,7 @@ def test_a_finalizer_that_interrupts_the_registry_cannot_change_it(
     registry.check()
 
 
+@pytest.mark.slow
 def test_the_registry_survives_garbage_collection_at_every_allocation() -> None:
     registry = AnchorRegistry()
     kept = [registry.register(i, "kept") for i in range(0, 3000, 3)]

@@ -375,6 +375,7 @@ log.append(b"last")
 """
 
 
+@pytest.mark.slow
 @pytest.mark.real_kernel
 @pytest.mark.parametrize("threads", ["system", pytest.param("gevent", marks=pytest.mark.slow)])
 def test_a_forked_child_archives_its_own_log_and_exit_archives_an_open_one(tmp_path, threads):

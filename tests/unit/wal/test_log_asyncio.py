@@ -237,6 +237,7 @@ def join(threads: list[threading.Thread]) -> None:
         assert not thread.is_alive()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("switching")
 def test_event_loops_that_race_to_await_tokens_are_all_served(tmp_path: Path) -> None:
     for turn in range(60):
@@ -257,6 +258,7 @@ def test_event_loops_that_race_to_await_tokens_are_all_served(tmp_path: Path) ->
             assert sorted(served) == [1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("switching")
 def test_event_loops_that_take_turns_lose_no_token_and_no_descriptor(tmp_path: Path) -> None:
     gc.collect()

@@ -335,6 +335,7 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
     assert run(script, tmp_path / "log") == "14\n"
 
 
+@pytest.mark.slow
 def test_a_child_of_a_fork_that_exits_leaves_the_parents_event_loop_alone(tmp_path: Path) -> None:
     """They share the selector: what the child removes there is removed for the parent, which then waits for ever."""
     script = """

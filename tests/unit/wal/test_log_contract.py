@@ -126,6 +126,7 @@ def test_a_read_only_directory_is_a_disk_error(tmp_path: Path) -> None:
         (tmp_path / "log").chmod(0o700)
 
 
+@pytest.mark.slow
 def test_a_second_opener_is_refused_in_this_and_another_process(tmp_path: Path) -> None:
     script = ("import sys\nfrom kudu_storage import Log\nfrom kudu_storage.errors import LogLocked\n"
               "try:\n    Log.open(sys.argv[1])\nexcept LogLocked:\n    print('locked')")
@@ -317,6 +318,7 @@ def test_an_unreferenced_log_is_closed(tmp_path: Path) -> None:
         assert payloads(again) == [b"kept"]
 
 
+@pytest.mark.slow
 def test_an_exit_with_an_open_log_keeps_all_that_was_appended(tmp_path: Path) -> None:
     script = """
 import sys
@@ -458,6 +460,7 @@ def test_long_sync_intervals_block_no_thread(tmp_path: Path) -> None:
         log.close()
 
 
+@pytest.mark.slow
 def test_a_thousand_open_logs_cost_no_thread_each(tmp_path: Path) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = 6000
@@ -809,6 +812,7 @@ def test_a_message_above_the_size_limit_is_not_cached() -> None:
 
 
 # -- the process around ------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_synchronous_use_does_not_import_asyncio(tmp_path: Path) -> None:
     run("import sys, kudu_storage\nassert not {'asyncio', 'kudu_storage.wal.log'} & set(sys.modules)")
     run("import sys\nfrom kudu_storage import Log, LogCache\nwith Log.open(sys.argv[1], create=True) as log:\n"

@@ -229,6 +229,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", FAILS)
 @pytest.mark.sampled
 def test_a_failing_program_exits_although_it_follows_a_log(how: str, tmp_path: Path) -> None:
@@ -252,6 +253,7 @@ def test_a_user_thread_is_not_mistaken_for_an_event_loop_thread(tmp_path: Path) 
     assert found == [False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause", ["time.sleep(0.6)", "list(log.tail(log.last.index + 1, timeout=0.6))"])
 def test_a_follower_thread_continues_while_another_appends_after_main_returns(pause: str, tmp_path: Path) -> None:
     """The main thread ends at once; its threads are the program."""

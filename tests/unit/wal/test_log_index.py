@@ -347,6 +347,7 @@ def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: P
     assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the directory's own
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(25), deadline=None)
 @given(st.integers(0, 10_000))
 def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path_factory: pytest.TempPathFactory,

@@ -112,6 +112,7 @@ def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> 
     assert line > 1 or call.startswith("append")        # which has no lines: it is native
 
 
+@pytest.mark.slow
 def test_the_directory_is_unlocked_after_ctrl_c_at_any_line_of_open(tmp_path: Path) -> None:
     disk = RecordingDisk()
     with Log.open(tmp_path / "log", create=True, **options(disk)) as log:

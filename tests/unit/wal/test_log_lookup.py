@@ -47,6 +47,7 @@ def cache_size(request: pytest.FixtureRequest) -> int:
     return 0 if request.param == "nothing cached" else 16 << 20
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("compression", CODECS)
 @pytest.mark.parametrize("batch", [1, 7, 200])
 def test_get_finds_every_operation_of_closed_and_open_segments(batch: int, compression: str, cache_size: int,
@@ -160,6 +161,7 @@ def test_a_replaced_operation_is_not_found_in_a_segment_searched_earlier(tmp_pat
             log.get(300)
 
 
+@pytest.mark.slow
 def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> None:
     fill(tmp_path, 60, 1)
     path = tmp_path / "wal-000000001"
@@ -182,6 +184,7 @@ def test_corruption_is_reported_and_never_returned_as_data(tmp_path: Path) -> No
     assert reported >= 300
 
 
+@pytest.mark.slow
 def test_open_files_and_memory_are_bounded_in_the_process(tmp_path: Path) -> None:
     gc.collect()
     before = len(os.listdir("/proc/self/fd"))

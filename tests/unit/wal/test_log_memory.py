@@ -151,6 +151,7 @@ log.close()
 """
 
 
+@pytest.mark.slow
 def test_out_of_memory_during_a_write_is_reported_and_the_log_recovers(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", SHORT_OF_MEMORY, str(tmp_path)], capture_output=True, text=True,
                           timeout=120)

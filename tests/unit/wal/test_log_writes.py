@@ -148,6 +148,7 @@ def test_writes_that_depend_on_one_that_hit_a_full_disk_are_refused(tmp_path: Pa
         assert rows(1).append_to(log.writer, TABLET, SCHEMA_BYTES, 1, 3, 1003, again).wait().last == OpId(1, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", ["none", "zlib"])
 def test_a_term_raised_during_a_write_is_kept(compression: str, tmp_path: Path) -> None:
     """While an entry is copied or compressed, another thread may go on."""
@@ -165,6 +166,7 @@ def test_a_term_raised_during_a_write_is_kept(compression: str, tmp_path: Path) 
             assert log.append(b"").wait().last.term == term
 
 
+@pytest.mark.slow
 def test_a_batch_cannot_change_while_it_is_copied(tmp_path: Path) -> None:
     batch = rows(200_000)
     with open_log(tmp_path / "log", queue_size="256MiB") as log, ThreadPoolExecutor(1) as pool:

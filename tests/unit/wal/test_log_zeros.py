@@ -78,6 +78,7 @@ def test_zero_fill_truncated_by_a_full_disk_is_written_again(tmp_path):
     assert payloads_in(tmp_path) == [b"early"] * SMALL_GROUPS_MIN + [b"late"]
 
 
+@pytest.mark.slow
 def test_zero_fill_truncated_by_an_idle_log_is_written_again(tmp_path):
     disk, dice = RecordingDisk(), random.Random(1)
     before, after = SegmentHeader(b"a" * 32, 1, schema_fields(OPAQUE_SCHEMA, 0)).parts()

@@ -46,6 +46,7 @@ def test_the_log_commands_find_no_problem(command: str, tmp_path: Path) -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_a_tablet_is_replayed_and_bootstrapped(tmp_path: Path) -> None:
     with filled_tablet(root := tmp_path / "tablet", segment_size="16KiB") as tablet:
         for _ in range(2 * SPARE):

@@ -247,6 +247,7 @@ class Model:
         return max(k for k in range(len(self.segments) + 1) if not any(self.needed_by(at) for at in range(k)))
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(600), deadline=None)
 @given(ARGUMENTS)
 def test_a_plan_removes_the_longest_unneeded_prefix_and_names_all_holders(
@@ -262,6 +263,7 @@ def test_a_plan_removes_the_longest_unneeded_prefix_and_names_all_holders(
         assert expected
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS)
 def test_the_retained_log_is_contiguous_and_has_every_anchored_operation(
@@ -277,6 +279,7 @@ def test_the_retained_log_is_contiguous_and_has_every_anchored_operation(
         assert lowest is None or segment.last_index is None or segment.last_index < lowest
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS, INDEXES)
 def test_one_more_anchor_never_frees_more(arguments: dict, index: int) -> None:  # type: ignore[type-arg]
@@ -286,6 +289,7 @@ def test_one_more_anchor_never_frees_more(arguments: dict, index: int) -> None: 
     assert before[:len(after)] == after
 
 
+@pytest.mark.slow
 @settings(max_examples=tries(300), deadline=None)
 @given(ARGUMENTS)
 def test_planning_again_after_a_collection_removes_nothing_more(arguments: dict) -> None:  # type: ignore[type-arg]

@@ -139,6 +139,7 @@ def test_replaced_operations_are_forgotten(tmp_path: Path) -> None:
     assert tuple(anchors.in_flight) == (1, kept.replicate.timestamp - 3 * TIMESTAMP_STEP, 2)
 
 
+@pytest.mark.slow
 def test_thousands_of_stores_and_of_waiting_operations_fit(tmp_path: Path) -> None:
     log = Log()
     written = [log.rows() for _ in range(3000)]

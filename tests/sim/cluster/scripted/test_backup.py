@@ -12,6 +12,7 @@ from kudu_storage.backup.layout import time_text
 from sim.cluster.local_cluster import SimulatedCluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1)], ids=["one tablet server"])
 def test_a_full_and_an_incremental_backup_restore_the_table(cluster, client, tmp_path):
     masters, root = cluster.master_addresses, str(tmp_path)
@@ -29,6 +30,7 @@ def test_a_full_and_an_incremental_backup_restore_the_table(cluster, client, tmp
     assert contents(client.table("orders")) == expected and len(expected["rows"]) == 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1)], ids=["one tablet server"])
 def test_a_restore_says_what_is_in_its_way(cluster, client, tmp_path):
     masters, root = cluster.master_addresses, str(tmp_path)

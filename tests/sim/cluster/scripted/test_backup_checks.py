@@ -98,6 +98,7 @@ def harmed_copies(client, tmp_path, key, harms):
         yield name, (str(root), *options)
 
 
+@pytest.mark.slow
 @plain_and_encrypted
 def test_verify_and_expire_notice_each_harm(client, tmp_path, key):
     for harm, arguments in harmed_copies(client, tmp_path, key, VISIBLE_HARMS | HARMS_TO_ROWS):
@@ -106,6 +107,7 @@ def test_verify_and_expire_notice_each_harm(client, tmp_path, key):
         assert (done.returncode, done.stdout.count(": deleted")) == ((1, 0) if harm else (0, 1)), harm
 
 
+@pytest.mark.slow
 @plain_and_encrypted
 def test_check_and_list_notice_each_harm_that_needs_no_reading_of_rows(cluster, client, tmp_path, key):
     for harm, arguments in harmed_copies(client, tmp_path, key, VISIBLE_HARMS):
@@ -114,6 +116,7 @@ def test_check_and_list_notice_each_harm_that_needs_no_reading_of_rows(cluster, 
         assert ("warning" in run_ours("table", "backups", "list", *arguments).stderr) == bool(harm), harm
 
 
+@pytest.mark.slow
 def test_check_fails_as_the_next_backup_would(cluster, client, tmp_path):
     table, root = new_table(client), tmp_path / "backups"
     check = ("table", "backups", "check", cluster.master_addresses, str(root))

@@ -47,6 +47,7 @@ def events(cluster, name, *options):
     return list(map(json.loads, succeeds("table", "changes", cluster.master_addresses, name, *options).splitlines()))
 
 
+@pytest.mark.slow
 def test_old_backups_expire_only_if_the_kept_ones_are_intact(client, tmp_path):
     table, expire = new_table(client), ("table", "backups", "expire", str(tmp_path))
     backups = [backup_table(table, tmp_path, full=full) for full in (True, False, True, False)]
@@ -225,6 +226,7 @@ def test_a_comparison_finds_each_kind_of_difference(cluster, client):
     assert "the same one" in refusal(*compare[:5])
 
 
+@pytest.mark.slow
 def test_changes_are_printed_from_a_snapshot_a_checkpoint_or_a_backup(cluster, client, tmp_path):
     table, file = client.table(next(all_types(client, "t"))), tmp_path / "checkpoint"
     backup_table(table, tmp_path)

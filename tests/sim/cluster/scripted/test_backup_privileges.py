@@ -25,6 +25,7 @@ def with_policy(directory):
                             tserver_flags={"tserver_enforce_access_control": True})
 
 
+@pytest.mark.slow
 def test_a_grant_for_other_tables_reveals_neither_a_restore_nor_a_soft_deleted_table(tmp_path):
     with as_user("admin"), with_policy(tmp_path) as cluster, cluster.connect() as client:
         backup_table(new_table(client, "staff"), tmp_path / "backups")
@@ -45,6 +46,7 @@ def test_a_grant_for_other_tables_reveals_neither_a_restore_nor_a_soft_deleted_t
             intern.recall_table(table.id, "staff_mine")
 
 
+@pytest.mark.slow
 def test_check_does_not_pass_over_tables_that_its_user_cannot_see(tmp_path):
     with as_user("admin"), with_policy(tmp_path) as cluster, cluster.connect() as client:
         check = ("table", "backups", "check", cluster.master_addresses, str(tmp_path))

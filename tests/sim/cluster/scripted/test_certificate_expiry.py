@@ -6,6 +6,7 @@ import json
 import re
 import time
 
+import pytest
 from support.rpc.dated_certificates import dated, rpc_flags
 from support.waiting import wait_until
 
@@ -37,6 +38,7 @@ def trouble(server):
     return [(row.get("health"), row["error"]) for row in json.loads(server.page("?format=json"))["trouble"]]
 
 
+@pytest.mark.slow
 def test_a_servers_certificate_is_announced_a_month_ahead_blamed_once_it_has_expired_and_reloaded(tmp_path):
     expires_at = int(time.time()) + 31 * DAY_S
     authority = dated("company", expires_at + 999 * DAY_S)
@@ -73,6 +75,7 @@ def test_a_servers_certificate_is_announced_a_month_ahead_blamed_once_it_has_exp
         assert code == 0 and said.count("cannot be reloaded") == failed and presented(tserver) == renewed.der
 
 
+@pytest.mark.slow
 def test_the_end_of_the_clusters_own_ca_is_announced():
     cluster = SimulatedCluster(1, flags=TLS, master_flags={"ipki_ca_cert_expiration_seconds": 5 * DAY_S}).start()
     code, said, _ = doctor(cluster.master_addresses)

@@ -94,6 +94,7 @@ def copy_once(client):
 
 
 # -- collected history -------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2, tserver_flags={
     "tablet_history_max_age_sec": 2, "flush_threshold_secs": 1})], ids=["short history"])
 def test_collected_history_stays_collected_after_a_restart_and_in_a_tablet_copy(cluster, client, tmp_path):
@@ -122,6 +123,7 @@ def test_collected_history_stays_collected_after_a_restart_and_in_a_tablet_copy(
 
 
 # -- lost writes in the source -----------------------------------------------------------------------------------------
+@pytest.mark.slow
 @on_one_server
 def test_a_physical_restore_ends_streams_backup_chains_and_copies(cluster, client, tmp_path):
     table, mirror, earlier = new_table(client), Mirror(), Mirror()
@@ -144,6 +146,7 @@ def test_a_physical_restore_ends_streams_backup_chains_and_copies(cluster, clien
     assert backup_table(table, tmp_path / "backups").rows == 0
 
 
+@pytest.mark.slow
 def test_a_forced_configuration_ends_only_the_streams_that_saw_the_lost_writes(cluster, client):
     table, mirror, earlier = new_table(client, replicas=3), Mirror(), Mirror()
     for server in cluster.tservers:     # elections lose nothing
@@ -213,6 +216,7 @@ def assert_all_notice_a_lost_tablet(client, mirror, directory):
                                                            str(directory), "--tables=t")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, master_flags={CLEANUP: cleans_up, RESERVE: 1})
                                      for cleans_up in (False, True)], ids=["no cleanup", "cleanup"])
 def test_a_restore_to_other_tablets_is_not_taken_for_dropped_ranges(cluster, client, tmp_path):
@@ -228,6 +232,7 @@ def test_a_restore_to_other_tablets_is_not_taken_for_dropped_ranges(cluster, cli
     assert len(mirror.rows()) == 10
 
 
+@pytest.mark.slow
 @on_one_server
 def test_a_table_that_a_restore_has_removed_is_not_just_called_dropped(cluster, client, tmp_path):
     copy_directories(cluster, tmp_path / "physical")
@@ -259,6 +264,7 @@ def test_a_copy_keeps_the_rows_that_a_rebuilt_catalog_lacks_and_resumes_when_the
         assert keys_of(new.table("standby")) == list(range(20))
 
 
+@pytest.mark.slow
 @on_one_server
 @pytest.mark.parametrize("tells", [True, False], ids=["our master", "a master that keeps no record"])
 def test_a_dropped_range_that_the_master_has_forgotten_is_no_loss(cluster, client, tmp_path, monkeypatch, tells):
@@ -279,6 +285,7 @@ def test_a_dropped_range_that_the_master_has_forgotten_is_no_loss(cluster, clien
     assert keys_of(client.table("standby")) == [key for key, in mirror.rows()] == list(range(10, 20))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, masters=3)], ids=["three masters"])
 def test_a_tablet_that_only_a_deposed_master_does_not_know_is_no_loss(cluster, client, monkeypatch):
     table, mirror, ask = create_ranged(client, "t", [(0, 10)], replicas=1), Mirror(), vanished_tablets._ask
@@ -294,6 +301,7 @@ def test_a_tablet_that_only_a_deposed_master_does_not_know_is_no_loss(cluster, c
     assert mirror.rows() == [(10,)] and vanished_tablets._ask is ask
 
 
+@pytest.mark.slow
 @on_one_server
 def test_a_copy_asks_once_about_all_dropped_ranges(cluster, client, monkeypatch):
     master_calls, call = [], Masters.call
@@ -309,6 +317,7 @@ def test_a_copy_asks_once_about_all_dropped_ranges(cluster, client, monkeypatch)
 
 
 # -- the target of a copy ----------------------------------------------------------------------------------------------
+@pytest.mark.slow
 @on_one_server
 def test_a_copy_ends_if_its_target_is_soft_deleted_or_has_lost_a_tablet(cluster, client):
     table = new_table(client, buckets=2)
@@ -349,6 +358,7 @@ def test_a_copy_ends_if_one_side_is_restored_from_older_files(cluster, client, t
     assert [client.table(name).count() for name in ("t", "standby")] == ([10, 11] if restored == "t" else [11, 10])
 
 
+@pytest.mark.slow
 @on_one_server
 def test_a_copy_repeats_writes_that_its_target_loses_before_they_are_checked(cluster, client, tmp_path, monkeypatch):
     table, write_all, [server] = new_table(client), following.write_all, cluster.tservers
@@ -368,6 +378,7 @@ def test_a_copy_repeats_writes_that_its_target_loses_before_they_are_checked(clu
     assert rows_of(client.table("standby")) == rows_of(table)
 
 
+@pytest.mark.slow
 @on_one_server
 def test_a_copy_recognizes_the_target_that_a_killed_run_has_created(cluster, client, tmp_path, monkeypatch):
     table = new_table(client)
@@ -382,6 +393,7 @@ def test_a_copy_recognizes_the_target_that_a_killed_run_has_created(cluster, cli
     assert [backup_table(checkpoints, tmp_path).since for _ in range(2)] == [None, None]
 
 
+@pytest.mark.slow
 @on_one_server
 def test_a_copy_whose_state_has_no_room_for_applied_points_works_and_checks_while_it_runs(cluster, client, monkeypatch):
     table, texts = new_table(client, buckets=4), copy_state._texts

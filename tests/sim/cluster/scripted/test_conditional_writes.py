@@ -28,6 +28,7 @@ def test_a_counter_is_linearizable_through_failovers_and_alterations(cluster, cl
     wait_for_ksck(cluster, "--checksum_scan")
 
 
+@pytest.mark.slow
 def test_a_retry_gets_the_same_verdicts_from_another_leader_and_after_a_restart(cluster, client):
     table = create_counter(client)
     increment = table.new_update({"id": 0, "n": 5})

@@ -16,6 +16,7 @@ NO_REPAIRS = {"catalog_manager_evict_excess_replicas": False, "master_add_server
 FLUSHES = {"flush_threshold_secs": 1, "flush_threshold_mb": 0}
 
 
+@pytest.mark.slow
 @one_server
 def test_table_compare_finds_each_corruption_of_the_rows(cluster, client):
     masters = cluster.master_addresses
@@ -28,6 +29,7 @@ def test_table_compare_finds_each_corruption_of_the_rows(cluster, client):
         assert (done.returncode, done.stdout.split()[2]) == ((0, "are") if rows is ROWS else (1, "differ")), name
 
 
+@pytest.mark.slow
 @one_server
 def test_the_dry_run_of_an_import_finds_each_corruption_of_the_file(cluster, client, tmp_path):
     create_table(client, "t", COLUMNS)

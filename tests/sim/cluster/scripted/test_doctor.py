@@ -52,6 +52,7 @@ def write(client, name, keys):
     session.flush()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(5)], ids=["five tablet servers"])
 def test_the_advice_repairs_the_loss_of_three_of_five_servers(cluster, client):
     masters = cluster.master_addresses
@@ -82,6 +83,7 @@ def test_the_advice_repairs_the_loss_of_three_of_five_servers(cluster, client):
         assert sorted(later.table(ODD_NAME).scanner().open().read_all_tuples()) == [(key,) for key in range(21)]
 
 
+@pytest.mark.slow
 def test_ddl_during_each_survey_raises_no_alarm(cluster, client, monkeypatch):
     def roll_range(day):
         alterer = client.new_table_alterer(table)

@@ -52,6 +52,7 @@ def remove_health_service(server):
     server._base.endpoint.registry.remove(health.SERVICE)
 
 
+@pytest.mark.slow
 def test_the_examination_of_a_healthy_cluster_writes_nothing(cluster, client):
     def last_operations():
         return [json.loads(server.page(f"tablet-consensus-status?format=json&id={tablet}"))["watermarks"]
@@ -65,6 +66,7 @@ def test_the_examination_of_a_healthy_cluster_writes_nothing(cluster, client):
     assert not any(json.loads(server.page("scans?format=json"))["open_scanners"] for server in cluster.tservers)
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_found_on_a_follower_and_by_a_probe_on_a_leader(cluster, client):
     start_with_a_table(cluster, client)
     follower = followers(cluster)[0]
@@ -77,6 +79,7 @@ def test_a_full_disk_is_found_on_a_follower_and_by_a_probe_on_a_leader(cluster, 
     assert "rejects writes" in said and "nearly full" in said and "could not be checked" in said
 
 
+@pytest.mark.slow
 def test_a_cut_between_tablet_servers_is_found_at_once_even_between_followers(cluster, client):
     start_with_a_table(cluster, client)
     leader, (one, other) = cluster.leader("orders"), followers(cluster)
@@ -89,6 +92,7 @@ def test_a_cut_between_tablet_servers_is_found_at_once_even_between_followers(cl
     assert f"({one.address}) has replicas that have not caught up" in problem(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, masters=3)], ids=["three masters"])
 def test_a_master_that_is_cut_off_from_its_peers_or_from_heartbeats_is_found(cluster, client):
     wait_until_healthy(cluster)
@@ -109,6 +113,7 @@ def test_a_master_that_is_cut_off_from_its_peers_or_from_heartbeats_is_found(clu
     assert code == 1 and f"UUID {one.uuid} has not caught up" in said and "The cluster has 3 masters" in said
 
 
+@pytest.mark.slow
 def test_a_server_left_quiescing_is_an_error_and_maintenance_mode_a_warning(cluster, client):
     start_with_a_table(cluster, client)
     masters, server = cluster.master_addresses, followers(cluster)[0]
@@ -120,6 +125,7 @@ def test_a_server_left_quiescing_is_an_error_and_maintenance_mode_a_warning(clus
     assert follow_until_healthy(masters) == {"tserver quiesce", "tserver state"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, flags={"log_force_fsync_all": True})], ids=["syncing"])
 def test_a_leader_whose_writes_cannot_commit_is_found(cluster, client):
     start_with_a_table(cluster, client, replicas=1)
@@ -132,6 +138,7 @@ def test_a_leader_whose_writes_cannot_commit_is_found(cluster, client):
     assert f"({leader.address}) does not serve scans" in problem(cluster)
 
 
+@pytest.mark.slow
 def test_an_old_catalog_and_a_lost_one_are_found(cluster, client, tmp_path):
     def restart_master_on(directory):
         cluster.kill(master)
@@ -163,6 +170,7 @@ def test_an_old_catalog_and_a_lost_one_are_found(cluster, client, tmp_path):
     assert "No tablet server has registered" in problem(cluster)
 
 
+@pytest.mark.slow
 def test_a_soft_deleted_table_is_examined(cluster, client):
     start_with_a_table(cluster, client, replicas=1)
     masters, holder = cluster.master_addresses, cluster.leader("orders")
@@ -175,6 +183,7 @@ def test_a_soft_deleted_table_is_examined(cluster, client):
     assert doctor(masters)[1] == HEALTHY
 
 
+@pytest.mark.slow
 def test_a_dead_server_is_still_counted_after_the_master_has_restarted(cluster, client):
     def dead_count():
         return json.loads(master.page("?format=json"))["cluster"]["dead_tablet_servers"]

@@ -41,6 +41,7 @@ def drop(cluster, lower, refill=()):
     wait_until(lambda: before - tablets(), "the deletion of the replicas")
 
 
+@pytest.mark.slow
 def test_a_scan_goes_on_with_the_current_tablets(cluster, client, monkeypatch):
     table = cached_table(client, monkeypatch, 4, buckets=2)
     drop(cluster, 0)
@@ -55,6 +56,7 @@ def test_a_scan_goes_on_with_the_current_tablets(cluster, client, monkeypatch):
     assert keys_of(table) == []
 
 
+@pytest.mark.slow
 def test_a_scan_that_has_read_a_part_of_the_range_fails(cluster, client, monkeypatch):
     table = cached_table(client, monkeypatch, 2, buckets=2)
     scanner = table.scanner().set_fault_tolerant().open()
@@ -66,6 +68,7 @@ def test_a_scan_that_has_read_a_part_of_the_range_fails(cluster, client, monkeyp
     assert keys_of(table) == list(range(10, 20))
 
 
+@pytest.mark.slow
 def test_a_query_goes_on_with_the_current_tablets(cluster, client, monkeypatch):
     source = TableSource(cached_table(client, monkeypatch, 2))
     for lower, row_count in ((0, 10), (10, 0)):

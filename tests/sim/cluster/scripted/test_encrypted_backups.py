@@ -33,6 +33,7 @@ def key_options(directory):
     return [f"--encryption_key_file={key_file(directory / key.hex()[:4], key)}" for key in (KEY, OTHER_KEY)]
 
 
+@pytest.mark.slow
 def test_an_encrypted_chain_needs_its_key_in_each_command(cluster, client, tmp_path):
     masters, root, (right, wrong) = cluster.master_addresses, str(tmp_path / "root"), key_options(tmp_path)
     table = altered(new_table(client), lambda it: it.add_column("w", kudu.string, default=MARKER))
@@ -55,6 +56,7 @@ def test_an_encrypted_chain_needs_its_key_in_each_command(cluster, client, tmp_p
         backup_table(table, root)
 
 
+@pytest.mark.slow
 def test_a_plaintext_backup_after_an_encrypted_one_is_warned_of(cluster, client, tmp_path):
     backup_table(table := new_table(client), tmp_path, key=KEY)
     logging.getLogger(past.__name__).addHandler(warnings := BufferingHandler(10))
@@ -63,6 +65,7 @@ def test_a_plaintext_backup_after_an_encrypted_one_is_warned_of(cluster, client,
     assert ["will not be encrypted" in record.getMessage() for record in warnings.buffer] == [True]
 
 
+@pytest.mark.slow
 def test_a_full_backup_changes_the_key(cluster, client, tmp_path):
     masters, root, (old, new) = cluster.master_addresses, str(tmp_path / "root"), key_options(tmp_path)
     backup, expire = ("table", "backup", masters, "t", root), ("table", "backups", "expire", root, "--keep_full=1")
@@ -88,6 +91,7 @@ def test_a_copy_begins_with_an_encrypted_backup(cluster, client, tmp_path):
     assert rows_of(client.table("standby")) == rows_of(table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cluster", "expected"), [
     (SimulatedCluster(1), [0, 0, 0]), (SimulatedCluster(1, flags={"encrypt_data_at_rest": True}), [2, 1, 0])],
     ids=["plain", "encrypted"])

@@ -66,6 +66,7 @@ def test_an_interrupted_decommission_lets_its_server_serve_again_and_names_its_m
     assert report.count("is no longer") == 2 and follow(report) == ["cluster moves cancel"] and moves(cluster) == []
 
 
+@pytest.mark.slow
 def test_a_decommission_whose_target_leaves_too_undoes_only_its_own_changes(cluster, client):
     command = start_a_slow_decommission(cluster, client)
     maintenance(cluster, "enter", cluster.tservers[3])
@@ -98,6 +99,7 @@ def test_a_server_is_not_unregistered_after_another_command_has_ended_its_mainte
     assert not is_quiescing(cluster.tservers[0]) and states(cluster) == ["NONE"] * 4
 
 
+@pytest.mark.slow
 def test_a_failure_in_the_last_step_restores_the_heartbeats_and_keeps_earlier_states(cluster, client):
     async def unregister_and_fail(*arguments, **options):
         await unregister(*arguments, **options, remove_state=False)
@@ -128,6 +130,7 @@ def test_a_server_that_no_master_has_seen_since_its_start_can_be_decommissioned(
     assert replica_counts(cluster) == [0, 1, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_move_that_times_out_says_how_to_cancel_it(cluster, client):
     create_on_the_first_three(cluster, client)
     cluster.set_flag(cluster.tservers[3], RATE, 1)

@@ -34,6 +34,7 @@ def replicas_on(server):
     return succeeds("remote_replica", "list", server.address)
 
 
+@pytest.mark.slow
 def test_a_rebalance_cancels_the_moves_to_a_dead_server_and_goes_on(cluster, client):
     crowd_the_first_server(cluster, client, 4)
     masters, target = cluster.master_addresses, cluster.tservers[2]
@@ -46,6 +47,7 @@ def test_a_rebalance_cancels_the_moves_to_a_dead_server_and_goes_on(cluster, cli
     assert replica_counts(cluster) == [2, 2, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2), SimulatedCluster(3)], ids=["it stalls", "it is diverted"])
 def test_a_move_to_a_full_disk_names_its_cause(cluster, client):
     crowd_the_first_server(cluster, client, 3)
@@ -56,6 +58,7 @@ def test_a_move_to_a_full_disk_names_its_cause(cluster, client):
     assert replica_counts(cluster)[-1] == 0
 
 
+@pytest.mark.slow
 def test_the_master_gives_up_a_move_once_its_target_is_presumed_dead(cluster, client):
     [tablet] = crowd_the_first_server(cluster, client, 1)
     source, spare, target = cluster.tservers
@@ -68,6 +71,7 @@ def test_the_master_gives_up_a_move_once_its_target_is_presumed_dead(cluster, cl
     assert time.monotonic() - began_at < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(2, flags={"follower_unavailable_considered_failed_sec": 5})],
                          ids=["two tablet servers"])
 def test_a_copy_that_begins_after_the_eviction_of_its_replica_is_tombstoned(cluster, client):

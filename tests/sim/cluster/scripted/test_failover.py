@@ -17,6 +17,7 @@ def keys_of(table):
     return sorted(key for key, in table.scanner().set_read_mode("snapshot").read_all_tuples())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "stop", "pause", "partition"])
 def test_each_insert_is_applied_once_while_the_leader_is_lost(cluster, client, fault):
     table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
@@ -32,6 +33,7 @@ def test_each_insert_is_applied_once_while_the_leader_is_lost(cluster, client, f
     wait_for_ksck(cluster, "--checksum_scan")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, masters=3)], ids=["three masters"])
 def test_a_client_follows_the_leader_master(cluster, client):
     create_events(cluster, replicas=1)
@@ -41,6 +43,7 @@ def test_a_client_follows_the_leader_master(cluster, client):
     assert keys_of(client.table("events")) == list(range(100))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
 def test_a_fault_tolerant_scan_resumes_on_another_replica_at_its_snapshot(cluster, client):
     table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
@@ -53,6 +56,7 @@ def test_a_fault_tolerant_scan_resumes_on_another_replica_at_its_snapshot(cluste
     assert [first, *rows] == [(key,) for key in range(200)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
 @pytest.mark.parametrize("descending", [False, True])
 def test_an_ordered_scan_with_bounds_and_a_limit_resumes_in_its_direction(cluster, client, descending):
@@ -65,6 +69,7 @@ def test_an_ordered_scan_with_bounds_and_a_limit_resumes_in_its_direction(cluste
     assert [first, *rows] == [(key,) for key in sorted(range(5, 190), reverse=descending)[:150]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
 def test_a_delete_by_predicate_completes_although_the_leader_is_lost(cluster, client, monkeypatch):
     table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
@@ -83,6 +88,7 @@ def test_a_delete_by_predicate_completes_although_the_leader_is_lost(cluster, cl
     assert killed and keys_of(table) == list(range(5))
 
 
+@pytest.mark.slow
 def test_a_change_stream_misses_nothing_while_the_leader_is_lost(cluster, client):
     create_events(cluster)
     table, mirror = client.table("events"), Mirror()

@@ -4,6 +4,7 @@ from __future__ import annotations
 import json
 import time
 
+import pytest
 from support.commands import run_ours
 from support.servers.web_pages import MARKUP
 from support.waiting import wait_until
@@ -34,6 +35,7 @@ def page_once_it_agrees_with_ksck(cluster, state):
     return wait_until(agreed, f"the first page to say {state} and agree with ksck")
 
 
+@pytest.mark.slow
 def test_the_first_page_agrees_with_ksck_while_servers_die_and_return(cluster):
     add_tables(cluster)
     master, holder = cluster.masters[0], cluster.leader("single")

@@ -58,6 +58,7 @@ def write(session, *operations):
     session.flush()
 
 
+@pytest.mark.slow
 def test_each_alteration_gives_the_same_schema(client, tmp_path):
     assert {name for name in vars(ColumnChange) if not name.startswith("_")} <= set(ALTERATIONS)
     for number, (name, change) in enumerate(ALTERATIONS.items()):
@@ -69,6 +70,7 @@ def test_each_alteration_gives_the_same_schema(client, tmp_path):
             assert remote == embedded != schema().columns, name
 
 
+@pytest.mark.slow
 def test_a_change_that_cannot_be_made_is_refused_beside_one_that_can(client):
     stale = create_table(client, "t", schema())
     for setting, value in (("precision", 5), ("scale", 1), ("length", 3), ("type", "int8"), ("nullable", False)):
@@ -85,6 +87,7 @@ def test_a_change_that_cannot_be_made_is_refused_beside_one_that_can(client):
         alterer.alter()
 
 
+@pytest.mark.slow
 def test_sessions_scanners_and_lookups_agree(client, tmp_path):
     with Tablet.create(tmp_path / "t", schema(), durability="os") as tablet:
         remote = create_table(client, "t", schema())
@@ -106,6 +109,7 @@ def test_sessions_scanners_and_lookups_agree(client, tmp_path):
             assert table.get_many({"b": "any value", "id": 0}) == [("b", 2), None]
 
 
+@pytest.mark.slow
 def test_only_the_loop_that_closes_a_scanner_ends_quietly(client):
     def batches(scanner):
         while scanner.has_more_rows():
@@ -128,6 +132,7 @@ def test_only_the_loop_that_closes_a_scanner_ends_quietly(client):
         assert len(scanner.open().read_all_tuples()) == 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, flags={"rpc_max_message_size": 16 << 20})], ids=["16 MiB"])
 def test_narrow_rows_are_written_to_servers_with_the_lowest_message_size(cluster, client):
     table = create_table(client, "t", {"id": "int8 key"})

@@ -104,11 +104,13 @@ def grow_to_three_and_shrink_to_two(masters, kill_while_adding):
     assert "which was removed or belongs to another cluster" in refusal(*again)
 
 
+@pytest.mark.slow
 def test_one_master_becomes_three_and_then_two(cluster):
     cluster.restart(*cluster.masters, flags={"master_addresses": cluster.master_addresses})
     grow_to_three_and_shrink_to_two(Masters(cluster), kill_while_adding)
 
 
+@pytest.mark.slow
 def test_a_caller_without_rights_changes_nothing(cluster, monkeypatch):
     masters = Masters(cluster)
     only, new, _ = masters.all

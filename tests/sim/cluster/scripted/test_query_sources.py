@@ -13,6 +13,7 @@ from kudu_storage.client.keep_alive_thread import KeepAliveThread
 from kudu_storage.query.source import ReadPoint
 
 
+@pytest.mark.slow
 def test_an_ordered_scan_has_one_order_whichever_tablet_responds_first(cluster, client):
     table = create_table(client, "events", {"id": "int64 key"}, replicas=1, buckets=3)
     write_events(cluster, range(30))
@@ -25,6 +26,7 @@ def test_an_ordered_scan_has_one_order_whichever_tablet_responds_first(cluster, 
         resume.join()
 
 
+@pytest.mark.slow
 def test_a_short_scan_of_several_tablets_starts_no_keep_alive_thread(cluster, client, monkeypatch):
     source = create_table(client, "events", {"id": "int64 key"}, replicas=1, buckets=3)._scan_source()
     write_events(cluster, range(30))
@@ -34,6 +36,7 @@ def test_a_short_scan_of_several_tablets_starts_no_keep_alive_thread(cluster, cl
     assert (sum(map(len, source.scan(["id"], (), None, ReadPoint()))), started) == (30, [])
 
 
+@pytest.mark.slow
 def test_a_server_that_hangs_does_not_hold_back_the_rows_of_other_tablets(cluster, client):
     source = create_table(client, "events", {"id": "int64 key"}, replicas=1, buckets=3)._scan_source()
     write_events(cluster, range(30))
@@ -46,6 +49,7 @@ def test_a_server_that_hangs_does_not_hold_back_the_rows_of_other_tablets(cluste
         assert len(first) + sum(map(len, blocks)) == 30
 
 
+@pytest.mark.slow
 @pytest.mark.frames
 def test_a_table_can_be_pickled_and_copied_while_duckdb_is_imported(cluster, client):
     pytest.importorskip("duckdb")

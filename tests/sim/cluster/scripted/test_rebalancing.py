@@ -1,11 +1,13 @@
 """`cluster rebalance`. tests/local/test_rebalancing.py has many more cases, also on real Kudu."""
 from __future__ import annotations
 
+import pytest
 from support.commands import succeeds
 from support.servers.both_engines import create_events, wait_for_ksck
 from support.servers.steady_writer import SteadyWriter
 
 
+@pytest.mark.slow
 def test_a_new_server_gets_its_share_while_a_writer_goes_on(cluster):
     masters = cluster.master_addresses
     create_events(cluster)

@@ -99,6 +99,7 @@ def only_on(cluster, chosen):
                  cluster.master_addresses, server.uuid)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tables", [(), ("--tables=t",)], ids=["new catalog", "some tables"])
 def test_a_dropped_tablet_is_not_adopted_and_does_not_keep_out_its_successor(cluster, client, tables):
     [master], (stale, late, present) = cluster.masters, cluster.tservers
@@ -130,6 +131,7 @@ def test_a_dropped_tablet_is_not_adopted_and_does_not_keep_out_its_successor(clu
     wait_until(lambda: scanned(cluster) == [1, 10], "the successor")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1)], ids=["one tablet server"])
 def test_a_left_out_tablet_does_not_replace_its_placeholder_until_a_rebuild_takes_it(cluster, client):
     write_keys(create_ranged(client, "t", THIRDS[:1], buckets=2, replicas=1), range(10))
@@ -147,6 +149,7 @@ def test_a_left_out_tablet_does_not_replace_its_placeholder_until_a_rebuild_take
     assert scanned(cluster) == list(range(10))
 
 
+@pytest.mark.slow
 def test_a_missing_hash_bucket_fails_scans_until_its_server_returns_or_it_is_replaced(cluster, client):
     write_keys(create_ranged(client, "t", [(0, 30)], buckets=3, replicas=1), range(30))
     late, lost, present = cluster.tservers
@@ -168,6 +171,7 @@ def test_a_missing_hash_bucket_fails_scans_until_its_server_returns_or_it_is_rep
     assert 0 < len(scanned(cluster)) < 30
 
 
+@pytest.mark.slow
 def test_the_ranges_of_a_forgotten_server_are_added_when_it_reports_them(cluster, client):
     table = create_ranged(client, "t", THIRDS[:1], replicas=1)
     present = cluster.leader(table)
@@ -205,6 +209,7 @@ def test_a_range_with_its_own_hash_schema_is_added_with_all_its_buckets(cluster,
     wait_until(lambda: scanned(cluster) == list(range(20)), "the whole range")
 
 
+@pytest.mark.slow
 def test_a_client_does_not_skip_a_bucket_that_another_tool_has_left_out(cluster, client, monkeypatch):
     write_keys(create_ranged(client, "t", [(0, 30)], buckets=3, replicas=1), range(30))
     lost, *present = cluster.tservers

@@ -5,6 +5,7 @@ import asyncio
 import re
 import shutil
 
+import pytest
 from support.commands import refusal, run_ours, succeeds
 from support.waiting import wait_until
 
@@ -59,6 +60,7 @@ def follower_of(cluster):
     return next(server for server in cluster.tservers if server is not leader)
 
 
+@pytest.mark.slow
 def test_bad_arguments_and_dry_runs_change_nothing(cluster):
     [tablet] = new_table(cluster)
     wait_for_rows(cluster.tservers, tablet)
@@ -84,6 +86,7 @@ def test_bad_arguments_and_dry_runs_change_nothing(cluster):
     assert len(succeeds("tablet", "info", masters, tablet, "--format=csv").splitlines()) == 3
 
 
+@pytest.mark.slow
 def test_a_replica_is_deleted_and_copied_back_without_a_leader(cluster):
     [tablet] = new_table(cluster)
     wait_for_rows(cluster.tservers, tablet)
@@ -103,6 +106,7 @@ def test_a_replica_is_deleted_and_copied_back_without_a_leader(cluster):
     wait_for_rows([destination], tablet)
 
 
+@pytest.mark.slow
 def test_a_replaced_tablet_is_empty_and_the_others_keep_their_rows(cluster):
     tablet, other = new_table(cluster, buckets=2)
     kept = len(dumped(cluster.leader("t", 1), other))
@@ -112,6 +116,7 @@ def test_a_replaced_tablet_is_empty_and_the_others_keep_their_rows(cluster):
     assert 0 < len(keys_of(cluster)) == kept < 20
 
 
+@pytest.mark.slow
 def test_a_server_starts_on_what_the_offline_commands_leave(cluster, tmp_path):
     """The replica goes to other directories and back, and then gets new consensus metadata."""
     [tablet] = new_table(cluster)
@@ -141,6 +146,7 @@ def test_a_server_starts_on_what_the_offline_commands_leave(cluster, tmp_path):
     wait_healthy(cluster)
 
 
+@pytest.mark.slow
 def test_a_master_starts_on_a_rebuilt_catalog(cluster):
     new_table(cluster, buckets=2)
     new_table(cluster, "single", replicas=1)

@@ -63,6 +63,7 @@ def set_clocks(cluster, days):
         host.set_clock_error(days * DAY_S)
 
 
+@pytest.mark.slow
 @on_one_server
 def test_ranges_move_with_time_and_not_with_clocks(cluster, client):
     day = skip_days(0.5)

@@ -150,6 +150,7 @@ def test_masters_are_added_replaced_moved_and_removed(cluster):
 
 
 # -- checking ----------------------------------------------------------------------------------------------------------
+@pytest.mark.slow
 def test_ksck_checks_a_cluster_that_is_given_by_name(cluster, tmp_path, monkeypatch):
     (tmp_path / "kudurc").write_text(f"clusters_info:\n  east:\n    master_addresses: {cluster.master_addresses}\n")
     monkeypatch.setenv("KUDU_CONFIG", str(tmp_path))
@@ -226,6 +227,7 @@ def has_blocks(directory):
         return False
 
 
+@pytest.mark.slow
 def test_a_data_directory_is_added_and_removed(cluster, tmp_path):
     server, disk = cluster.tservers[0], tmp_path / "disk"
     change_directories(cluster, server, disk, flags=EAGER_FLUSHES)
@@ -262,6 +264,7 @@ def test_a_server_survives_a_failed_disk_and_uses_its_replacement(cluster, tmp_p
     change_directories(cluster, server)
 
 
+@pytest.mark.slow
 def test_a_server_recovers_from_full_disks(cluster):
     """Kudu's server exits when it cannot flush. Ours keeps running, and rejects writes."""
     server = cluster.tservers[2]
@@ -281,6 +284,7 @@ def test_a_server_recovers_from_full_disks(cluster):
     wait_for_equal_replicas(cluster)
 
 
+@pytest.mark.slow
 def test_a_file_system_layout_is_rebuilt(cluster):
     create_events(cluster)
     server = cluster.leader("events")

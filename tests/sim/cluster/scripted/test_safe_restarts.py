@@ -86,6 +86,7 @@ def test_masters_that_are_down_or_not_listed_do_not_count(cluster):
     assert "leader master" in wait_until(lambda: objection(cluster, cluster.tservers[0], flags=["--timeout_ms=5000"]))
 
 
+@pytest.mark.slow
 def test_what_has_no_redundancy_is_stopped_only_on_request(cluster, client):
     create_table(client, "scratch", KEY, replicas=1)
     host, restarted = cluster.leader("scratch"), []
@@ -117,6 +118,7 @@ def test_a_rolling_restart_keeps_its_order_and_leaves_the_leaders_balanced(clust
     assert "Transferred 0" in succeeds("cluster", "rebalance_leaders", cluster.master_addresses)
 
 
+@pytest.mark.slow
 def test_a_run_ends_at_a_server_that_has_not_restarted_and_takes_back_its_changes(cluster, client):
     def wipe(server):
         cluster.stop(server)

@@ -57,6 +57,7 @@ def doctor(cluster):
     return " ".join(run_ours("cluster", "doctor", cluster.master_addresses).stdout.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags={"follower_unavailable_considered_failed_sec": 5})],
                          ids=["four servers"])
 def test_replicas_are_created_moved_and_replaced_on_machines_of_their_own(cluster):

@@ -205,6 +205,7 @@ def run_with_faults(machine, fault_count):
         process.call(users.stop_writing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(10)))
 def test_a_shared_log_has_each_entry_once_and_its_consumers_miss_none(seed):
     machine = Machine(LogUser, seed)
@@ -224,6 +225,7 @@ def test_a_shared_log_has_each_entry_once_and_its_consumers_miss_none(seed):
         history.check_log(log.last.index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(4)))
 def test_a_shared_tablet_applies_each_write_once(seed):
     machine = Machine(TabletUser, seed)

@@ -59,6 +59,7 @@ def start_rebalancing(cluster, *flags):
     return Machines.current.launch("operator", ["cluster", "rebalance", cluster.master_addresses, *flags])
 
 
+@pytest.mark.slow
 @two_servers
 def test_a_skew_of_sizes_is_reported_and_evened_out_for_good(cluster, client):
     fill(cluster, client, cluster.tservers[0], 3, 3)
@@ -144,6 +145,7 @@ def test_copies_share_one_rate_which_can_be_changed_and_a_slow_move_is_no_stall(
     assert command.status == 0 and replica_counts(cluster) == [2, 2]
 
 
+@pytest.mark.slow
 @two_servers
 def test_a_cancelled_move_ends_its_copy_and_its_rebalancer(cluster, client):
     (source, target), cancel = cluster.tservers, ("cluster", "moves", "cancel", cluster.master_addresses)

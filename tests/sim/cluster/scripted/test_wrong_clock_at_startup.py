@@ -16,6 +16,7 @@ def cluster():
     return SimulatedCluster(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_corrected_first", [False, True])
 def test_its_writes_get_no_timestamps_of_the_future(cluster, client, is_corrected_first):
     master, server = cluster.servers

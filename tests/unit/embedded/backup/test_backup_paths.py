@@ -88,6 +88,7 @@ def test_an_exception_from_the_progress_function_cancels_the_backup(log):
     assert os.listdir() == ["app"]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["write", "open", "sync", "sync_dir", "make_dir", "exchange", "unlink", "remove_dir"])
 def test_a_failing_call_leaves_a_complete_backup_and_no_descriptor(kind, tmp_path):
@@ -155,6 +156,7 @@ def test_the_throttle_rests_only_while_the_source_is_written(log):
     assert rests_after(1) == []
 
 
+@pytest.mark.slow
 def test_the_command_tells_a_log_from_tablets(log, tmp_path, monkeypatch):
     assert "verified the log up to operation 1.2" in succeeds("backup", "app/log", "log.out")
     key = f"--encryption_key_file={key_file(tmp_path / 'key', KEY)}"

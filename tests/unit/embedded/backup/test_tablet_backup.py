@@ -88,6 +88,7 @@ def test_the_backup_opens_as_it_is_with_the_same_identity_and_history(tablet, ou
         assert sorted(restored.scanner().set_snapshot(earlier).read_all_tuples()) == before
 
 
+@pytest.mark.slow
 def test_every_kind_of_tablet_backs_up_the_current_files_of_all_its_directories(out, tmp_path):
     places = {"fs_data_dirs": [tmp_path / "a", tmp_path / "b"], "fs_metadata_dir": tmp_path / "meta", "key": KEY}
     with people(tmp_path / "data", shared=True, **places) as owner, \
@@ -154,6 +155,7 @@ def test_a_writer_that_always_wins_leads_to_an_error_and_no_backup(tablet, out, 
     assert os.listdir(tmp_path) == ["data"]
 
 
+@pytest.mark.slow
 def test_a_backup_beside_flushes_and_compactions_is_one_state_with_all_acknowledged_writes(tablet, out):
     states = [rows(tablet)]
 
@@ -175,6 +177,7 @@ def test_a_backup_beside_flushes_and_compactions_is_one_state_with_all_acknowled
     assert all(found in states[acknowledged:] for acknowledged, found in taken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", [None, *(pytest.param(call, marks=pytest.mark.slow)
                                              for call in ("punch_hole", "link", "exchange"))])
 def test_repeated_backups_copy_what_is_new_and_do_not_grow(missing, tablet, out, tmp_path):
@@ -217,6 +220,7 @@ def test_dead_space_is_freed_unless_another_copy_shares_the_file(is_linked, tabl
     require_same(out, tablet)
 
 
+@pytest.mark.slow
 def test_corruption_in_any_kind_of_block_is_refused_in_the_source_and_repaired_in_the_backup(tablet, out, tmp_path):
     tablet.backup(out)
     before = contents(out)
@@ -327,6 +331,7 @@ def test_a_servers_files_beside_the_log_are_copied_and_others_are_not(tablet, ou
     assert {path.name for path in out.glob("wals/*/.*")} == set(pinned_tablet.SERVER_FILES)
 
 
+@pytest.mark.slow
 def test_an_encrypted_tablet_stays_encrypted_across_a_key_rotation(out, tmp_path):
     source, disk = tmp_path / "data", RecordingDisk()
     with filled_tablet(source, key=KEY) as tablet:

@@ -40,6 +40,7 @@ def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int
     assert cfiles.shuffled(block) == ([data[i:i + width] for i in range(0, len(data), width)], 77)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("count", [0, 1, 8, 100, 8192, 20_003])
 def test_bitshuffle_round_trips(engine: str, width: int, count: int) -> None:

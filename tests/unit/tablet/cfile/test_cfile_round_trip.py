@@ -70,6 +70,7 @@ def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObj
         assert cfiles.cells_of(cursor.read_block(first, end - first)) == expected[first:end]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("nullable", [False, True])
 @pytest.mark.parametrize(("kind", "encoding"), [("INT32", 6), ("INT64", 4), ("BOOL", 4), ("STRING", 5), ("STRING", 2)])
 def test_selected_rows_match_those_of_a_full_read(kind: str, encoding: int, nullable: bool) -> None:
@@ -282,6 +283,7 @@ def test_a_file_lies_at_its_offset_and_nothing_before_it_changes() -> None:
         os.close(fd)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO])
 def test_a_failed_write_is_an_error_and_the_writer_stays_failed(error: int) -> None:
     disk = RecordingDisk()
