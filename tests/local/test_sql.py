@@ -389,7 +389,7 @@ def test_queries_run_in_threads_and_in_a_forked_child(client: kudu.Client, duckd
     if not (pid := os.fork()):
         try:
             name = name_of(3)
-            client._databases.clear()       # as the end of the interpreter does
+            client._database._values.clear()        # as the end of the interpreter does
             gc.collect()
             os._exit(name != "n3")
         finally:

@@ -32,7 +32,7 @@ _SEGMENTS_MAX = 3       # the open one, and those with the last operation and it
 _PAGE_BYTES = 4096
 _NEXT_SEGMENT = ".kudutmp.newsegmentahead"      # An open log keeps it ready.
 _EVENTFD = "anon_inode:[eventfd]"       # also a simulated socket
-_OTHER_EVENTFDS_MAX = 3                 # the listening socket, and those that wake the event loop
+_OTHER_EVENTFDS_MAX = 4                 # the listening socket, and those by which the thread pools wake the event loop
 _PERMANENT_TASK_MODULES = ("process", "server", "space", "heartbeats", "clock_check", "catalog_manager",
                            "background_tasks", "load_history", "auto_ranges", "retention_clocks")
 _PERMANENT_THREAD = re.compile(r"MainThread|Thread-\d+ \((serve|_monitor)\)|(server|replicas|catalog)_\d"
