@@ -12,6 +12,6 @@ def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], *, right
             for row in (headings, *rows)]
 
 
-def counted(count: int, noun: str) -> str:
-    """Return "1 row" or "1,200 rows"."""
-    return f"{count:,} {noun}{'s' * (count != 1)}"
+def counted(count: int, noun: str, *, grouped: bool = True) -> str:
+    """Return "1 row" or "1,200 rows". Output that scripts parse passes grouped=False, and gets "1200 rows"."""
+    return f"{count:{',' if grouped else ''}} {noun}{'s' * (count != 1)}"

@@ -66,5 +66,6 @@ def _run_timed(session: Session, statement: Statement) -> None:
     rows_max = _ROWS_MAX if session.output.is_for_people else None
     count = session.run(statement, rows_max)
     if count is not None and not is_command(statement.text):
-        rows = f"the first {rows_max} rows" if rows_max and count > rows_max else counted(count, "row")
+        is_cut = rows_max and count > rows_max
+        rows = f"the first {rows_max} rows" if is_cut else counted(count, "row", grouped=False)
         click.echo(f"({rows}, {time.monotonic() - started:.3f} s)", err=True)

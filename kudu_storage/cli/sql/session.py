@@ -129,7 +129,7 @@ class Session:
         self._has_changed_kudu = True
         verb = "Would modify" if self._connection._writing.dry_run else "Modified"
         for outcome, in relation.fetchall():
-            _report(outcome if isinstance(outcome, str) else f"{verb} {counted(outcome, 'row')}.")
+            _report(outcome if isinstance(outcome, str) else f"{verb} {counted(outcome, 'row', grouped=False)}.")
         return None if self.output.file.path is None else self._show(relation)
 
     def _show(self, relation: Any, *, is_text: bool = False, table_rows_max: int | None = None) -> int:

@@ -148,6 +148,7 @@ def test_a_script_reports_its_writes_and_stops_at_row_errors(cluster):
     assert (done.returncode, done.stderr, json.loads(done.stdout)) == (0, "Modified 12 rows.\n", [{"row_count": 12}])
     errors = refusal(*command, "-- again\ninsert into `a b` from range(15);\ndrop table `a b`")
     assert errors.startswith("<query>:2: RowErrors: 12 ") and errors.endswith("key already present\n  and 2 more\n")
+    assert run_ours(*command, "upsert into `a b` select 1 from range(1200)").stderr == "Modified 1200 rows.\n"
     assert "3 rows" in errors and "not atomic" in errors
     definition = succeeds(*command[:2], ".schema a*")
     assert "PARTITIONS 2" in definition
