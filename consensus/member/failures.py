@@ -23,7 +23,7 @@ _LOGGED_TEXTS_KEPT: Final = 4
 _TEXTS: Final = {
     UpdateError.CANNOT_PREPARE: "the peer lacks the disk space or memory to accept operations",
     UpdateError.MALFORMED: "the peer rejects updates as invalid: check its log, and the clocks of both machines",
-    UpdateError.EMPTIED: "the peer has lost its data and will be re-added as a learner",
+    UpdateError.EMPTIED: "the peer is new or has lost its data, and will be added as a learner",
     UpdateError.DIVERGED: "the replicas have diverged: the peer committed operations that this leader lacks",
     UpdateError.TOMBSTONED: "the peer's replica is tombstoned",
 }

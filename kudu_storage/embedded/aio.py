@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import in_thread, to_the_end
+from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common.arguments import seconds
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.read_api import column_of
@@ -209,7 +209,7 @@ class _Opening(Awaitable[AsyncTablet]):
         self._open = open_tablet
 
     def __await__(self) -> Generator[Any, None, AsyncTablet]:
-        return in_thread(self._open).__await__()
+        return Threads().read(self._open).__await__()
 
     async def __aenter__(self) -> AsyncTablet:
         self._tablet = await self

@@ -183,6 +183,16 @@ def test_no_call_waits_for_the_programs_executor_and_no_read_for_waiting_writes(
     asyncio.run(main())
 
 
+def test_opening_does_not_need_the_default_executor(tmp_path):
+    async def main():
+        asyncio.get_running_loop().set_default_executor(unusable := ThreadPoolExecutor(1))
+        unusable.shutdown()
+        async with AsyncTablet.open(tmp_path, create=SCHEMA) as table:
+            assert await table.count() == 0
+
+    asyncio.run(main())
+
+
 def test_a_cancelled_close_still_closes(tmp_path):
     async def main():
         table = await AsyncTablet.open(tmp_path, create=SCHEMA)
