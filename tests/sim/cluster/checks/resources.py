@@ -15,9 +15,11 @@ from typing import Any
 
 from kudu_servers.master.server import Master
 from kudu_storage.fs.block_references import live_references
-from kudu_storage.fs.files.layout import TEMPORARY_INFIX
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX, segment_name
 from kudu_storage.local_replica.replicated.log_retention import SCHEMA_OWNER
+from kudu_storage.protos import pb
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
+from kudu_storage.wal.reader import open_segment
 from sim.cluster.admin import flag_of, healing_time_s
 from sim.cluster.checks.healing import cluster_heals, healed_census
 from sim.cluster.cluster import Server
@@ -30,6 +32,7 @@ from sim.cluster.world import note
 _IDLE_S = 4000          # longer than any timeout of a scanner, a session or a connection, and than any flush threshold
 _SEGMENTS_MAX = 3       # the open one, and those with the last operation and its COMMIT
 _PAGE_BYTES = 4096
+_ALTER_SCHEMA_OP = 4
 _NEXT_SEGMENT = ".kudutmp.newsegmentahead"      # An open log keeps it ready.
 _EVENTFD = "anon_inode:[eventfd]"       # also a simulated socket
 _OTHER_EVENTFDS_MAX = 4                 # the listening socket, and those by which the thread pools wake the event loop
@@ -126,6 +129,22 @@ def _written_bytes(container: str, next_offset: int) -> int:
     return total
 
 
+def _segments_for_schema_changes(tablet: Any) -> int:
+    """The number of segments from the newest one whose header has all schema changes of earlier segments.
+
+    A follower that catches up begins segments before it applies what precedes them, and replay cannot start in those.
+    """
+    log = tablet.store.log
+    changes = [(entry.index, pb.AlterSchemaRequestPB.FromString(bytes(entry)).schema_version)
+               for entry in log.read() if entry.op_type == _ALTER_SCHEMA_OP]
+    for count, facts in enumerate(reversed(log.segments()), 1):
+        with open_segment(Path(log.path, segment_name(facts.sequence))) as segment:
+            if facts.first_index and all(version <= segment.header.schema_version
+                                         for index, version in changes if index < facts.first_index):
+                return count
+    return 0
+
+
 def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
     log = tablet.store.log
     # A schema change is kept until a later segment's header has its columns, and an idle tablet begins no segment.
@@ -137,7 +156,7 @@ def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
         anchors = [anchor for anchor in anchors if not anchor.owner.startswith("memrowset")]
     if anchors:
         yield f"a log anchor is never released\n{anchors}"
-    elif len(segments := log.segments()) > _SEGMENTS_MAX:
+    elif len(segments := log.segments()) > _SEGMENTS_MAX and len(segments) > _segments_for_schema_changes(tablet):
         yield f"log segments are not deleted\n{len(segments)} segments"
     if orphans := tablet.store.metadata.message.orphaned_blocks:
         yield f"orphaned blocks stay listed\n{len(orphans)} blocks"
