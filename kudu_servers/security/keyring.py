@@ -128,6 +128,7 @@ class Keyring:
             else:
                 self.expiries.remove("rpc_ca_certificate_file")
         self.terms.tls, self.certificate = certificate.tls, certificate
+        self.terms.refresh_tls = self.drop_expired_certificate      # The next heartbeat would be too late for a client.
 
     def load_jwks(self) -> JwtVerifier:
         """Read the keys that verify JWTs. Blocks. Raises InvalidArgument."""

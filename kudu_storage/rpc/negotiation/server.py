@@ -155,6 +155,8 @@ class ServerNegotiation:
         expect(message, NEGOTIATE)
         self.client_features = frozenset(message.supported_features)
         kinds = {str(authn.WhichOneof("type")) for authn in message.authn_types}
+        if self._terms.refresh_tls is not None:
+            self._terms.refresh_tls()
         make_tls = self._terms.make_tls
         if self._terms.tls is None and make_tls and TLS in self.client_features and not self._goes_plain:
             return self._aside(State.START, make_tls, lambda _: self._choose(kinds))

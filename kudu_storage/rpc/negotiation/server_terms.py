@@ -87,6 +87,7 @@ class ServerTerms:
 
     Args:
         make_tls: Sets `tls`, and may block. Called while `tls` is None, for a client whose RPCs would be encrypted.
+        refresh_tls: May replace `tls`, and must not block. Called at the start of each negotiation.
         check_certificate: Returns the identity in a client's DER certificate, after `mutual_context` has verified it.
         check_token: Returns the user of a SignedTokenPB.
         check_jwt: Returns the user of a JWT, and may block.
@@ -104,6 +105,7 @@ class ServerTerms:
     check_jwt: Callable[[bytes], str] | None = None
     logs_traces: bool = False
     faults: NegotiationFaults = field(default_factory=NegotiationFaults)
+    refresh_tls: Callable[[], None] | None = None
 
     @property
     def mechanisms(self) -> list[str]:

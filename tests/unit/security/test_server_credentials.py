@@ -88,6 +88,13 @@ def test_a_certificate_expires_with_its_ca(monkeypatch: pytest.MonkeyPatch) -> N
     assert visit(peer, server.calling(ConnectionOptions()))[0].authentication == "plain"
 
 
+def test_an_expired_certificate_is_not_presented_even_before_the_next_heartbeat(monkeypatch) -> None:
+    server, peer, later = introduced(), introduced(), time.time() + 2 * DAY
+    assert visit(server, peer.calling(ConnectionOptions()))[0].authentication == "certificate"
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert visit(server, peer.calling(ConnectionOptions()))[0].authentication == "plain"
+
+
 def test_a_ca_that_was_made_while_the_clock_was_ahead_is_valid(monkeypatch: pytest.MonkeyPatch) -> None:
     tomorrow = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(days=1))
     with monkeypatch.context() as patch:
