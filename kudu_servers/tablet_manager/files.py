@@ -16,6 +16,7 @@ import os
 from dataclasses import dataclass
 from typing import Any, Final
 
+from kudu_servers.tablet_manager.backoff import is_transient
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, KuduStorageError, NotFound, ReplicaPresent
@@ -161,7 +162,7 @@ class ReplicaFiles:
         """Create a replica durably, without reading any other. Raises ReplicaPresent if the tablet has been here (F2).
         """
         before = self.read(tablet_id)
-        if before.error is not None and is_shortage(before.error):
+        if before.error is not None and is_transient(before.error):     # It is not known whether there is a replica.
             raise before.error
         if before.is_replica or (before.consensus is not None and before.consensus.current_term):
             raise ReplicaPresent("this server has or had a replica of the tablet", path=self.consensus_path(tablet_id))

@@ -271,7 +271,7 @@ class TabletManager:
         tablet_id = superblock.tablet_id.decode("latin-1")
         self._check_id(tablet_id)
         before = self.replicas.get(tablet_id)
-        if before is not None and before.superblock is None and is_shortage(before.stored.error):
+        if before is not None and before.superblock is None and is_transient(before.stored.error):
             # It is not known whether there is a replica, and a master would take "already exists" for success.
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE,
                                 str(before.stored.error))
@@ -289,8 +289,10 @@ class TabletManager:
                 self._check_running()
                 replica.stored = await self.host.in_executor(self.host.files.create, replica.tablet_id, superblock,
                                                              config)
-            except BaseException:
+            except BaseException as error:
                 await replica.reload()
+                if isinstance(error, ReplicaPresent):       # Nothing else would open the replica that it has found.
+                    await self._resume(replica)
                 raise
             _log.info("created a replica of %s", replica)
             await replica.open()

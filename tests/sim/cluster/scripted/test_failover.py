@@ -1,6 +1,9 @@
 """The client's writes, scans and change streams while a leader is lost."""
 from __future__ import annotations
 
+import errno
+import time
+
 import pytest
 from support.models.mirror import Mirror
 from support.servers.both_engines import create_events, wait_for_ksck, write_events
@@ -106,3 +109,14 @@ def test_a_change_stream_misses_nothing_while_the_leader_is_lost(cluster, client
     write_events(cluster, range(110, 120))
     mirror.catch_up(table)
     assert mirror.rows() == [(key,) for key in range(10, 120)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [errno.EIO, errno.EACCES, errno.EMFILE])
+def test_a_replica_that_was_created_while_its_disk_failed_runs_afterwards(cluster, client, error):
+    [disk] = cluster.tservers[0].host.disks
+    disk.set_error(error)
+    create_table(client, "events", {"id": "int64 key"}, replicas=3).insert({"id": 1})
+    time.sleep(1)
+    disk.set_error(0)
+    wait_for_ksck(cluster, "--checksum_scan")
