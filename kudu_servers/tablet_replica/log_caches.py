@@ -22,8 +22,7 @@ class LogCaches:
 
     def evict(self, log: Log, index: int) -> None:
         """Evict the operations up to `index`. Above the global limit, also empty the largest caches."""
-        log.writer.evict(index)
-        size = log.writer.state["cache_bytes"]
+        size = log.writer.evict(index)
         self.used_bytes += size - self._sizes.get(log, 0)
         self._sizes[log] = size
         while self.used_bytes > self.bytes_max:

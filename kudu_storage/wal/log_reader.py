@@ -1,7 +1,7 @@
 """Reads a log that is being written: locates operations, and reads ranges or single operations.
 
 Recent entries come from the writer's cache, others from the segments. Only acknowledged entries of the active segment
-are read, and replaced operations are skipped. No Python runs for each entry: the log is read in parts of about 1 MiB.
+are read, and replaced operations are skipped. No Python runs for each entry: the log is read in chunks of many batches.
 May not touch: files, except to read them.
 """
 from __future__ import annotations
@@ -10,11 +10,18 @@ import dataclasses
 import errno
 import os
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.entries import CachedBatch, Entry, EntryIterator, chunk_batch, chunk_entries
+from kudu_storage._native.wal.entries import (
+    CachedBatch,
+    Entry,
+    EntryIterator,
+    chunk_batch,
+    chunk_entries,
+    first_batch_holds,
+)
 from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage._native.wal.lookup import Places, SegmentPlaces
 from kudu_storage._native.wal.replaced import Cuts
@@ -47,7 +54,7 @@ class Place:
     """The position at which to read an operation.
 
     Attributes:
-        offset: The batch's offset, if the log index has it.
+        offset: The batch's offset according to the log index, which may be wrong.
         below: The index from which later segments replace this segment's operations.
         cuts: The positions at which the segment replaces its own operations.
         facts: What is known about the segment.
@@ -171,7 +178,7 @@ class LogReading:
                 cuts = cuts_of(segment) if state["segment_replacements"] else None
             else:
                 cuts = self._replaced.of_closed(segment, segments, writer)
-            return Place(segment, self._hint(segment, index, below, cuts), below, cuts, facts, state["written_index"])
+            return Place(segment, self._hint(segment, index), below, cuts, facts, state["written_index"])
         except BaseException:
             segment.close()
             raise
@@ -188,20 +195,16 @@ class LogReading:
     def path_of(self, sequence: int) -> str:
         return os.path.join(self.path, f"wal-{sequence:09d}")
 
-    def _hint(self, segment: Segment, index: int, below: int, cuts: Cuts | None) -> int | None:
-        """Look up the operation's offset in this segment in the log index. Returns None if it is missing or wrong."""
+    def _hint(self, segment: Segment, index: int) -> int | None:
+        """Look up the operation's offset in the log index. Returns None unless it lies in this segment."""
         try:
-            slot = self._index.lookup(index)
+            slot = self.writer.buffered_slot(index) or self._index.lookup(index)
         except DiskError:
             return None
-        if slot is None or slot.segment_sequence != segment.sequence \
-                or not segment.first_offset <= slot.offset < segment.end_offset:
+        if slot is None:
             return None
-        try:
-            entries = chunk_entries(segment.batch_at(slot.offset), index, below, cuts)
-        except (CorruptionError, DiskError):
-            return None
-        return slot.offset if entries and entries[0].index == index else None
+        _, sequence, offset = slot
+        return offset if sequence == segment.sequence and segment.first_offset <= offset < segment.end_offset else None
 
     # -- places of closed segments -------------------------------------------------------------------------------------
     def _add_places(self, index: int, view: View) -> bool:
@@ -278,7 +281,6 @@ class Source:
         self._place: Place | None = None
         self._read: Place | None = None         # the last one that was read to its end (its file is closed)
         self._scanner: SegmentScanner | None = None
-        self._chunk_bytes = CHUNK_BYTES
         self._asked = -1
         # The first index that was asked for; 0: of a follower, which was given what was before.
         self._begin = -1 if truncation_count is None else 0
@@ -323,17 +325,29 @@ class Source:
             self._place = self._reading.locate(index, self._view)
             if self._place is None:
                 raise self._reading.gone(index, self._view)
-            offset = self._place.offset
-            self._scanner = self._place.segment.scanner(offset, whole=self._place.facts.is_open)
-            self._chunk_bytes = CHUNK_BYTES if offset is None else FIRST_CHUNK_BYTES
+            if (chunk := self._seek(self._place, index)) is not None:
+                return self._part_of(chunk, self._place, index)
+            self._scanner = self._place.segment.scanner(whole=self._place.facts.is_open)
+
+    def _seek(self, place: Place, index: int) -> BatchChunk | None:
+        """Begin to scan where the log index says. Returns the first chunk, or None if the operation is not there."""
+        if place.offset is not None:
+            scanner = place.segment.scanner(place.offset, whole=place.facts.is_open)
+            with suppress(CorruptionError, DiskError):
+                chunk = scanner.next_chunk(FIRST_CHUNK_BYTES)
+                if chunk is not None and first_batch_holds(chunk, index, place.below, place.cuts):
+                    self._scanner = scanner
+                    return chunk
+        return None
+
+    def _part_of(self, chunk: BatchChunk, place: Place, index: int) -> Part:
+        return (chunk, place.below) if place.cuts is None else self._sift(chunk, index, place.below, place.cuts)
 
     def _next_chunk(self, index: int) -> Part | None:
         place, scanner = self._place, self._scanner
         assert place is not None and scanner is not None
-        chunk = scanner.next_chunk(self._chunk_bytes)
-        self._chunk_bytes = CHUNK_BYTES
-        if chunk is not None:
-            return (chunk, place.below) if place.cuts is None else self._sift(chunk, index, place.below, place.cuts)
+        if (chunk := scanner.next_chunk(CHUNK_BYTES)) is not None:
+            return self._part_of(chunk, place, index)
         error = place.segment.error_of(scanner)
         self.close()
         self._read = place

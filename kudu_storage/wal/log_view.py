@@ -52,6 +52,9 @@ class _NoWriter:
     def cached(self, index: int) -> None:
         return None
 
+    def buffered_slot(self, index: int) -> None:
+        return None
+
     def wrote_plain(self, sequence: int) -> bool:
         return False
 

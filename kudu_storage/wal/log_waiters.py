@@ -16,12 +16,12 @@ import os
 import threading
 
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve, wake
+from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
 from kudu_storage._native.wal.writer import LogWriter
 
 
 class _Binding(FutureQueue):
-    """A loop that the log notifies, and the futures that wait in it, which the lock guards."""
+    """A loop that the log notifies, and the futures that wait in it, which only the lock's holder removes."""
 
     fd = -1
 
@@ -77,7 +77,6 @@ class LoopWaiters(Waiters):
     def __init__(self, writer: LogWriter) -> None:
         # One that its owner may take again: within it the collector may run, and close a log without references.
         self._lock = threading.RLock()
-        super().__init__(self._lock, asyncio.get_running_loop)
         self._bindings: dict[asyncio.AbstractEventLoop, _Binding] = {}      # these three under the lock
         self._binding: _Binding | None = None       # the one whose descriptor the writer has
         self._writer: LogWriter | None = None       # None: the log is closed
@@ -122,12 +121,6 @@ class LoopWaiters(Waiters):
                 self._bindings.pop(binding.loop, None)
                 binding.leave()
 
-    def _hurry(self, binding: _Binding) -> None:
-        binding.hurrying = False
-        writer = self._writer
-        if writer is not None:
-            writer.hurry()
-
     def _ready(self, binding: _Binding) -> None:
         with contextlib.suppress(BlockingIOError):
             os.eventfd_read(binding.fd)
@@ -137,17 +130,17 @@ class LoopWaiters(Waiters):
                 return
             if len(self._bindings) > 1 or binding is not self._binding:
                 self._settle_others(binding, writer)
-            settled = binding.take_settled(writer)
-        wake(settled)
+            settled = binding.take_settled()
+        self.wake(binding, settled)
 
     def _settle_others(self, own: _Binding, writer: LogWriter) -> None:
         """Pass the notification on to the other loops (E1). The caller holds the lock."""
         bindings = list(self._bindings.values())
         self._keep_only(next((binding for binding in bindings if binding.in_use), bindings[-1]), writer)
         for binding in list(self._bindings.values()):
-            if binding is not own and (settled := binding.take_settled(writer)):
+            if binding is not own and (settled := binding.take_settled()):
                 with contextlib.suppress(RuntimeError):     # It was closed this moment.
-                    binding.loop.call_soon_threadsafe(wake, settled)
+                    binding.loop.call_soon_threadsafe(self.wake, binding, settled)
 
     def close(self) -> None:
         """Release the loops and the eventfd. The writer is closed, so every token has succeeded or failed.

@@ -155,6 +155,17 @@ def test_zero_fill_loses_no_entry_in_a_crash_at_any_call(tmp_path: Path, counts:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("durability", ["os", "interval:10s"])
+def test_zero_fill_without_syncs_invents_no_entry_in_a_crash(durability: str, tmp_path: Path, counts: Counts) -> None:
+    options: dict[str, Any] = {"segment_size": "256KiB", "compression": "none", "durability": durability}
+    with scripted(tmp_path / "log", **options) as script:
+        for _ in range(20):
+            script.append(7500)
+    assert sum(kind == "write" and data == bytes(size) for kind, *_, size, data in script.disk.calls()) == 1
+    crash_everywhere(script, counts, tries(2), may_refuse=durability == "os", **options)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", ["none", "lz4"])
 @pytest.mark.parametrize("run", list(RUNS))
 def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str, tmp_path: Path,

@@ -49,6 +49,19 @@ def test_the_real_tool_prints_every_payload_of_every_segment(kudu: oracle.KuduBi
     assert verify(tmp_path).problems == ()
 
 
+@pytest.mark.parametrize("durability", ["fsync", "os"])
+def test_the_real_tool_reads_an_unclosed_segment_with_zeros_ahead(kudu: oracle.KuduBinaries, durability: str,
+                                                                  tmp_path: Path) -> None:
+    with Log.open(tmp_path, create=True, compression="none", segment_size="512KiB", durability=durability) as log:
+        log.append(b"first").wait()
+        assert log.writer.prepare()
+        for _ in range(99):
+            log.append(b"x" * 7000).wait()
+        assert log.writer.state["segments_made_ahead"] == 1
+        text = "".join(real_dump(kudu, path, "-print_entries=id") for path in sorted(tmp_path.glob("wal-*")))
+    assert re.findall(r"^1\.(\d+)@", text, re.MULTILINE) == [str(index) for index in range(1, 101)]
+
+
 @pytest.mark.parametrize("codec", CODECS)
 def test_the_real_tool_and_verify_agree_after_cuts_and_replacements(kudu: oracle.KuduBinaries, codec: str,
                                                                     tmp_path: Path) -> None:

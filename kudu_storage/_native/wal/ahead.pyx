@@ -11,40 +11,63 @@ from kudu_storage._native.base.posix cimport (
 )
 from kudu_storage._native.base.thread_pool cimport pool_is_wanted, pool_run_aside, pool_run_at
 from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, PATH_BYTES, header_bytes, is_no_space, is_own_directory, make_file, of_sync, segment_name,
+    FIRST_ALLOCATION, PATH_BYTES, SMALL_GROUPS_MIN, header_bytes, is_no_space, is_own_directory, make_file, of_sync,
+    segment_name, write_zeros,
 )
 from kudu_storage._native.wal.state cimport (
-    AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_OS, core_retain,
+    AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_FSYNC, DURABILITY_OS, core_retain,
 )
 
 cdef enum:
     AHEAD_SHARE = 4                     # the next segment is made when a quarter of this one is full
+    # Zeros double the bytes that the disk writes. With larger groups than this, a log waits for bandwidth more than for syncs.
+    ZEROED_GROUP_BYTES_MAX = 128 << 10
+    # The log's syncs queue behind the zeros. So these are written in bursts, between which the log advances by a third as much.
+    ZEROS_BURST_BYTES = 512 << 10
 
 
 # -- when --------------------------------------------------------------------------------------------------------------
 cdef void ahead_want(LogCore* core) noexcept nogil:
+    if core.ahead.state == AHEAD_WANTED and core.offset >= core.ahead.resume_offset:
+        _list(core)
     if core.ahead.state != AHEAD_NONE or core.rolls == 0 or core.segment_bytes <= FIRST_ALLOCATION \
             or core.allocated < core.segment_bytes or core.offset < core.segment_bytes // AHEAD_SHARE \
             or core.ahead.tried_sequence == core.sequence + 1 or core.closing:
         return
     core.ahead.sequence = core.ahead.tried_sequence = core.sequence + 1
+    core.ahead.wants_zeros = _gains_by_zeros(core)
     core.ahead.state = AHEAD_WANTED
     _list(core)
 
 
+cdef inline bint _gains_by_zeros(const LogCore* core) noexcept nogil:
+    """Small groups write their own zeros. The group-commit leader calls it, or a holder of the mutex while there is none."""
+    return core.zero_ahead and core.durability == DURABILITY_FSYNC and core.small_groups < SMALL_GROUPS_MIN \
+        and core.offset < core.segment_groups * ZEROED_GROUP_BYTES_MAX
+
+
 cdef void ahead_make(LogCore* core, bint gives_way) noexcept nogil:
     cdef int status = 0
+    cdef bint writes_zeros, has_ended_burst = False
+    # In the active segment's last quarter, it matters more that the next one is ready in time than that it has zeros.
+    cdef int64_t last_quarter = core.segment_bytes - core.segment_bytes // AHEAD_SHARE
     if core.ahead.state != AHEAD_WANTED:
         return
     core.ahead.state = AHEAD_BUSY
     while status == 0 and not (core.ahead.unwanted or core.closing or core.poison_errno):
+        if gives_way and has_ended_burst:
+            core.ahead.state = AHEAD_WANTED
+            core.ahead.resume_offset = min(core.seen_offset + ZEROS_BURST_BYTES // 3, last_quarter)
+            return
         if gives_way and pool_is_wanted():
             core.ahead.state = AHEAD_WANTED
             _list(core)
             return
+        writes_zeros = core.ahead.wants_zeros and core.seen_offset < last_quarter
         pthread_mutex_unlock(&core.mutex)
-        status = _step(core)
+        status = _step(core, writes_zeros)
         pthread_mutex_lock(&core.mutex)
+        has_ended_burst = writes_zeros and core.ahead.zeroed % ZEROS_BURST_BYTES == 0 and core.ahead.zeroed < core.ahead.allocated
     if status == 1 and not (core.ahead.unwanted or core.closing or core.poison_errno):
         core.ahead.state = AHEAD_READY
         watch_idle(core)
@@ -77,7 +100,7 @@ cdef void ahead_drop(LogCore* core) noexcept nogil:
         core.ahead.state = AHEAD_NONE
 
 
-cdef int ahead_take(LogCore* core, int64_t sequence, int64_t* allocated) noexcept nogil:
+cdef int ahead_take(LogCore* core, int64_t sequence, int64_t* allocated, int64_t* zeroed) noexcept nogil:
     cdef int fd = -1
     pthread_mutex_lock(&core.mutex)
     if core.ahead.state == AHEAD_READY and core.ahead.sequence == sequence and not core.ahead.unwanted:
@@ -86,7 +109,7 @@ cdef int ahead_take(LogCore* core, int64_t sequence, int64_t* allocated) noexcep
         fd = _rename(core)
         pthread_mutex_lock(&core.mutex)
         if fd >= 0:
-            allocated[0] = core.ahead.allocated
+            allocated[0], zeroed[0] = core.ahead.allocated, core.ahead.zeroed
             core.key = core.ahead.key
             core.rolls_ahead += 1
         _note_none(core)
@@ -102,6 +125,7 @@ cdef bint ahead_prepare(LogCore* core) noexcept nogil:
     if core.ahead.state == AHEAD_NONE and not core.closing and core.poison_errno == 0:
         # A roll in progress drops it: its number is taken then.
         core.ahead.sequence = core.ahead.tried_sequence = core.seen_sequence + 1
+        core.ahead.wants_zeros = not core.pumping and _gains_by_zeros(core)
         core.ahead.state = AHEAD_WANTED
     ahead_make(core, False)
     ready = core.ahead.state == AHEAD_READY
@@ -137,7 +161,7 @@ cdef int _temporary_name(const LogCore* core, char* name) noexcept nogil:
     return 0
 
 
-cdef int _step(LogCore* core) noexcept nogil:
+cdef int _step(LogCore* core, bint writes_zeros) noexcept nogil:
     """One bounded step. 1: it is made; 0: call again; else it failed."""
     cdef char name[PATH_BYTES]
     cdef int status
@@ -149,7 +173,7 @@ cdef int _step(LogCore* core) noexcept nogil:
         if status < 0:
             return status
         core.ahead.fd = status
-        core.ahead.allocated = header_bytes(core, core.ahead.sequence)
+        core.ahead.allocated = core.ahead.zeroed = header_bytes(core, core.ahead.sequence)
         core.ahead.asked = False
         return 0
     if not core.ahead.asked:
@@ -160,10 +184,21 @@ cdef int _step(LogCore* core) noexcept nogil:
         if status == 0:         # else a file system without fallocate: writes find out whether there is room
             core.ahead.allocated = core.segment_bytes
         return 0
+    if writes_zeros and core.ahead.zeroed < core.ahead.allocated:
+        return _zero_step(core)
     if core.durability == DURABILITY_OS:
         return 1
     status = of_sync(core.ops.sync(core.disk, core.ahead.fd))
     return 1 if status == 0 else status
+
+
+cdef int _zero_step(LogCore* core) noexcept nogil:
+    cdef int64_t begin = core.ahead.zeroed, end = write_zeros(core, core.ahead.fd, begin, core.ahead.allocated)
+    if end < 0:
+        return <int> end
+    core.ops.start_writing(core.disk, core.ahead.fd, begin, end - begin)
+    core.ahead.zeroed = end
+    return 0
 
 
 cdef void _remove_file(LogCore* core) noexcept nogil:

@@ -48,8 +48,9 @@ from kudu_storage._native.wal.sharing cimport (
     APPEND_THREAD_IS_NEEDED, LOCK_IS_BUSY, close_shared_segment, follow_page, forget_segment, release_group,
     sync_shared, trim_shared_segment, write_shared,
 )
+from kudu_storage._native.wal.sleepers cimport sleep_until, wake_sleepers
 from kudu_storage._native.wal.state cimport (
-    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, core_retain,
+    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, Sleeper, core_retain,
 )
 from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
 
@@ -361,11 +362,38 @@ cdef void core_forget(LogCore* core, int fd) noexcept nogil:
     pthread_mutex_unlock(&core.mutex)
 
 
+cdef void _wake_settled(LogCore* core) noexcept nogil:
+    cdef Sleeper** place = &core.sleepers
+    cdef Sleeper* settled = NULL
+    cdef Sleeper* sleeper
+    while place[0] != NULL:
+        sleeper = place[0]
+        sleeper.state = core_token_state(core, sleeper.epoch, sleeper.serial, sleeper.index)
+        if sleeper.state == TOKEN_PENDING:
+            place = &sleeper.next
+        else:
+            place[0] = sleeper.next
+            sleeper.next, settled = settled, sleeper
+    if settled != NULL:
+        wake_sleepers(settled)
+
+
+cdef void _wake_next_leader(LogCore* core) noexcept nogil:
+    """The group-commit leader has finished. Call with the mutex held."""
+    cdef Sleeper* sleeper = core.sleepers
+    if core.sync_waiters:
+        pthread_cond_broadcast(&core.progress)
+    if sleeper != NULL and _can_pump(core):
+        core.sleepers, sleeper.next = sleeper.next, NULL
+        wake_sleepers(sleeper)
+
+
 cdef void _announce(LogCore* core) noexcept nogil:
     """Wake the waiting threads. Call with the mutex held."""
     cdef uint64_t one = 1
     if core.listeners != NULL:
         _drop_listeners(core, True, -1)
+    _wake_settled(core)
     if core.sync_waiters:
         pthread_cond_broadcast(&core.progress)
     if core.async_waiters and core.event_fd >= 0:
@@ -468,8 +496,7 @@ cdef void _pump(LogCore* core, int64_t last_serial) noexcept nogil:
         _sync_in_time(core)
     if core.poison_errno:
         _announce(core)
-    if core.sync_waiters:
-        pthread_cond_broadcast(&core.progress)      # one of them may have to pump now
+    _wake_next_leader(core)
     if _is_wanted(core) and core.poison_errno == 0 and not core.closing:
         core_schedule(core)
     if core.refusals != refusals or core.poison_errno:
@@ -628,8 +655,7 @@ cdef void _sync_late(LogCore* core) noexcept nogil:
 
 cdef void _let_others_pump(LogCore* core) noexcept nogil:
     """Threads that came meanwhile found this one at work, and left or wait. Call with the mutex held."""
-    if core.sync_waiters:
-        pthread_cond_broadcast(&core.progress)
+    _wake_next_leader(core)
     if _is_wanted(core):
         core_schedule(core)
 
@@ -757,7 +783,7 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
     """Until the operation is acknowledged or failed, the deadline (monotonic) has passed, or so long; pumps if no thread does."""
     cdef int64_t now_us, slice_end_us = 0
     cdef TokenState state
-    cdef timespec until
+    cdef Sleeper sleeper
     cdef bint wrote = False, is_following = epoch == NULL and _is_shared(core)
     cdef uint32_t seen = 0
     pthread_mutex_lock(&core.mutex)
@@ -783,10 +809,11 @@ cdef TokenState core_wait(LogCore* core, const Epoch* epoch, int64_t serial, int
         if is_following:
             _wait_for_page(core, seen, True, slice_end_us)
             continue
-        until = timespec_of(slice_end_us)
-        core.sync_waiters += 1
-        pthread_cond_timedwait(&core.progress, &core.mutex, &until)
-        core.sync_waiters -= 1
+        sleeper.epoch, sleeper.serial, sleeper.index, sleeper.state = epoch, serial, index, TOKEN_PENDING
+        sleep_until(core, &sleeper, slice_end_us)
+        if sleeper.state != TOKEN_PENDING:
+            return <TokenState> sleeper.state
+        pthread_mutex_lock(&core.mutex)
     pthread_mutex_unlock(&core.mutex)
     return state
 

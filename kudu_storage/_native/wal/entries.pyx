@@ -497,6 +497,16 @@ def chunk_entries(BatchChunk chunk not None, int64_t from_index=1, int64_t below
     return found
 
 
+def first_batch_holds(BatchChunk chunk not None, int64_t index, int64_t below, cuts):
+    """Whether the chunk's first batch has this operation, and nothing replaces it. The arguments are chunk_entries()'s."""
+    if chunk.count == 0:
+        return False
+    found = _batch_entries(chunk, 0, index if cuts is None else 0, min(below, index + 1) if cuts is None else below, False)
+    if cuts is not None:
+        found = _live(found, cuts.below(chunk.batches[0].file_offset), index)
+    return bool(found) and found[0].index == index
+
+
 def chunk_batch(BatchChunk chunk not None, int64_t from_index, int64_t below, cuts not None):
     """The operations that chunk_entries() gives as one LogEntryBatchPB, each with the bytes that the log has."""
     cdef list found = []

@@ -1,120 +1,157 @@
 """The work that wal/log_waiters.py does for each awaited token: making its future, and waking its task.
 
 A future says only that its token is settled. The awaiting task then asks the token how, and raises its error.
-F1  While a queue has tokens, the writer is armed for the first one, or has already signalled the eventfd.
+F1  While a queue has futures, the writer is armed for the first one's token, or has already signalled the eventfd.
 """
+cimport cython
+
 from kudu_storage._native.wal.core cimport TOKEN_PENDING
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
-from kudu_storage.errors import KuduStorageError, LogClosed
+from asyncio import CancelledError, InvalidStateError, get_running_loop
+from contextvars import copy_context
+
+from kudu_storage.errors import LogClosed
+
+
+@cython.final
+@cython.freelist(64)
+cdef class TokenFuture:
+    """The future that a token yields to the one task that awaits it.
+
+    It has what a task needs of a future (see `asyncio.isfuture()`). Unlike asyncio's own, it can wake its task without
+    `call_soon()`, which costs several times as much as the append.
+    """
+    cdef public object _asyncio_future_blocking
+    cdef Append token
+    cdef object loop
+    cdef object callback
+    cdef object context
+    cdef bint is_done
+    cdef tuple cancellation         # the arguments of its CancelledError
+
+    def get_loop(self):
+        return self.loop
+
+    def done(self):
+        return self.is_done
+
+    def cancelled(self):
+        return self.cancellation is not None
+
+    def result(self):
+        if self.cancellation is not None:
+            raise CancelledError(*self.cancellation)
+        if not self.is_done:
+            raise InvalidStateError("the append is not settled yet")
+
+    def add_done_callback(self, callback, *, context=None):
+        if self.callback is not None:
+            raise InvalidStateError("another task is waiting for this future; await the token instead")
+        self.callback, self.context = callback, copy_context() if context is None else context
+        if self.is_done:
+            self.resolve()
+
+    def cancel(self, msg=None):
+        if self.is_done:
+            return False
+        self.cancellation = () if msg is None else (msg,)
+        self.resolve()
+        return True
+
+    cdef int resolve(self, bint at_once=False) except -1:
+        """Finish, and run or schedule the task's next step unless that was done before."""
+        callback, context = self.callback, self.context
+        self.is_done, self.callback, self.context = True, None, None
+        if callback is None:
+            return 0
+        if at_once:
+            context.run(callback, self)
+        else:
+            self.loop.call_soon(callback, self, context=context)
+        return 0
+
+    def __repr__(self):
+        return f"<TokenFuture of {self.token!r}>"
 
 
 cdef class FutureQueue:
-    """The futures that wait in one event loop, and their tokens, in the order in which they were awaited."""
+    """The futures that wait in one event loop, in the order in which they were awaited."""
     cdef readonly object loop
     cdef readonly list futures
-    cdef list tokens
-    cdef public bint hurrying       # the loop will tell the writer to hurry
+    cdef bint will_hurry            # Waiters.hurry() is scheduled, or wake() is running.
+    cdef bint has_new_futures       # since the writer was last told to hurry
 
     def __init__(self, loop):
         self.loop = loop
         self.futures = []
-        self.tokens = []
 
-    def take_settled(self, LogWriter writer not None):
+    def take_settled(self):
         """Remove and return the futures of the settled tokens at the front, and arm the writer for the next token."""
         cdef Py_ssize_t count = 0
-        cdef Append token
-        for token in self.tokens:
-            if token._state() == TOKEN_PENDING and not _arm(writer, token):
-                break
+        while count < len(self.futures) and (<TokenFuture?> self.futures[count]).token._arm() != TOKEN_PENDING:
             count += 1
         settled = self.futures[:count]
-        del self.futures[:count], self.tokens[:count]
+        del self.futures[:count]
         return settled
 
 
 cdef class Waiters:
-    """The native base class of LoopWaiters, which supplies `_bind()` and `_hurry()`."""
-    cdef object running_loop
-    cdef object acquire
-    cdef object release
-    cdef public FutureQueue _binding    # these two under the lock
+    """The native base class of LoopWaiters, which supplies `_lock` and `_bind()`."""
+    cdef public FutureQueue _binding    # These two are changed only under the lock.
     cdef public LogWriter _writer       # None: the log is closed
-
-    def __init__(self, lock, running_loop):
-        self.running_loop = running_loop
-        self.acquire, self.release = lock.acquire, lock.release
 
     def future_of(self, Append token not None):
         """Return a future of the running loop that ends when the token is settled, or None if it is settled already."""
-        cdef FutureQueue queue
-        cdef LogWriter writer
-        loop = self.running_loop()
-        future = loop.create_future()
-        self.acquire()
-        try:
-            writer, queue = self._writer, self._binding
+        cdef TokenFuture future = TokenFuture.__new__(TokenFuture)
+        future.token, future.loop, future._asyncio_future_blocking = token, get_running_loop(), True
+        # The GIL is enough here, because nothing releases it before the future is in the queue.
+        if self._writer is not None and self._binding is not None and self._binding.loop is future.loop:
+            return self.enqueue(self._binding, future)
+        with self._lock:
             if token._state() != TOKEN_PENDING:
                 return None
-            if writer is None:
+            if self._writer is None:
                 raise LogClosed("the log is closed")
-            if queue is None or queue.loop is not loop:
-                queue = self._bind(loop, writer)
-            # Arm the writer even if the queue has tokens. It should be armed for the first of them already (F1),
-            # but a KeyboardInterrupt may have interrupted the callback that arms it.
-            if _arm(writer, token):
-                return None
-            queue.tokens.append(token)
-            queue.futures.append(future)
-            if not queue.hurrying:
-                # After the tasks that are ready have appended too: then they share a group.
-                queue.hurrying = True
-                loop.call_soon(self._hurry, queue)
-        finally:
-            self.release()
+            return self.enqueue(self._bind(future.loop, self._writer), future)
+
+    cdef TokenFuture enqueue(self, FutureQueue queue, TokenFuture future):
+        # Arm the writer even if the queue has futures. It should be armed for the first of them already (F1),
+        # but a KeyboardInterrupt may have interrupted the callback that arms it.
+        if future.token._arm() != TOKEN_PENDING:
+            return None
+        queue.futures.append(future)
+        queue.has_new_futures = True
+        if not queue.will_hurry:
+            # The other tasks that are ready append first, so that they share a group.
+            queue.loop.call_soon(self.hurry, queue)
+            queue.will_hurry = True
         return future
 
+    def hurry(self, FutureQueue queue not None):
+        """Start the group of the tasks that have begun to wait."""
+        cdef bint is_needed = queue.has_new_futures
+        queue.will_hurry = queue.has_new_futures = False
+        if is_needed and self._writer is not None and not self._writer.is_foreign():
+            self._writer.hurry()
 
-cdef bint _arm(LogWriter writer, Append token) except -1:
-    """As LogWriter.arm(), but a token that has failed is settled too."""
-    try:
-        return writer.arm(token)
-    except KuduStorageError:
-        return True
+    def wake(self, FutureQueue queue not None, list futures not None):
+        """Run the next step of each future's task, and start the group of those that append again.
 
-
-def wake(list futures not None):
-    """Resolve the futures, and run the next step of each waiting task. Call it from a callback of their loop.
-
-    asyncio would wake each task through `call_soon`, which costs several times as much as the append. The tasks run in the order
-    and the contexts that the loop would give them.
-    """
-    remaining = iter(futures)
-    try:
-        for future in remaining:
-            _wake(future)
-    finally:
-        # KeyboardInterrupt and SystemExit leave a task's step, and the loop. The other tasks go on when it runs again.
-        resolve(remaining)
+        Call it from a callback of the queue's loop. The tasks run in the order and the contexts that it would give them.
+        """
+        queue.will_hurry = True
+        remaining = iter(futures)
+        try:
+            for future in remaining:
+                (<TokenFuture?> future).resolve(True)
+        finally:
+            # KeyboardInterrupt and SystemExit leave a task's step, and the loop. The other tasks go on when it runs again.
+            self.hurry(queue)
+            resolve(remaining)
 
 
 def resolve(futures):
-    """Resolve the futures that were not cancelled, and leave their tasks to the loop."""
+    """Resolve the futures, and leave their tasks to the loop."""
     for future in futures:
-        if not future.done():
-            future.set_result(None)
-
-
-cdef int _wake(future) except -1:
-    """No signal handler runs within native code. One that cancelled the task here would find no callback to wake it with."""
-    # asyncio's futures list their callbacks until they are done. Any other future schedules its own.
-    callbacks = getattr(future, "_callbacks", None)
-    if type(callbacks) is not list or len(<list> callbacks) != 1:
-        resolve((future,))
-        return 0
-    step, context = (<list> callbacks)[0]
-    future.remove_done_callback(step)
-    future.set_result(None)
-    context.run(step, future)
-    return 0
+        (<TokenFuture?> future).resolve()

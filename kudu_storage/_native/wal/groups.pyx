@@ -33,6 +33,7 @@ cdef enum:
     PIECE_BYTES = 512 << 10             # of a group, encoded and written before the next
     SCRATCH_BYTES_MAX = 8 << 20         # room for a compressed group
     BULK_BYTES = 256 << 10              # maintenance does not give way to groups of this size, nor to COMMITs alone
+    UNUSED_SHARE = 32                   # Keeping a group together leaves at most this fraction of a segment unused.
     CODEC_LZ4 = 3
     SAMPLE_BYTES_MIN = 4 << 10          # a smaller batch says little of whether a log's payloads can be compressed
     VAIN_TRIES = 8
@@ -138,11 +139,11 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
     """The next segment with its header, under its own name: the one made ahead, or one made now (wal/core.K5). 0, -errno or
     OUT_OF_MEMORY."""
     cdef int64_t sequence = core.sequence + 1
-    cdef int64_t header = header_bytes(core, sequence), allocated = header
+    cdef int64_t header = header_bytes(core, sequence), allocated = header, zeroed = 0
     cdef int status = 0, fd
     if not is_own_directory(core):
         return -ESTALE              # wal/core.K8
-    fd = ahead_take(core, sequence, &allocated)
+    fd = ahead_take(core, sequence, &allocated, &zeroed)
     if fd < 0:
         fd = make_segment(core, sequence)
     elif core.durability != DURABILITY_OS:
@@ -155,7 +156,9 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
     core.sequence = sequence
     core.offset = header
     core.allocated = allocated
-    core.calm_offset = core.zeroed = 0
+    core.zeroed = zeroed
+    core.calm_offset = 0
+    core.segment_groups = 0
     core.segment_entries = 0
     core.segment_min_index = 0
     core.segment_max_index = 0
@@ -276,8 +279,22 @@ cdef void drop_scratch(LogCore* core) noexcept nogil:
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
+cdef int64_t _indivisible_bytes(const LogCore* core, const Group* group, int end) noexcept nogil:
+    """Return how much of a group, which is encoded up to `end`, must go into one segment.
+
+    A roll does not split a small synced group, because its producers would go on in two groups with a sync each.
+    """
+    cdef int64_t size = 0
+    cdef int i
+    for i in range(end):
+        size += group.sizes[i]
+    if core.durability == DURABILITY_FSYNC and size <= core.segment_bytes // UNUSED_SHARE:
+        return size
+    return group.sizes[0]
+
+
 cdef int _ensure_segment(LogCore* core, int64_t size) noexcept nogil:
-    """An open segment for a group whose first entry has so many bytes. 0, -errno or OUT_OF_MEMORY."""
+    """An open segment with room for so many bytes. 0, -errno or OUT_OF_MEMORY."""
     cdef int status
     if core.fd >= 0 and core.segment_entries and core.offset + size > core.segment_bytes:
         status = close_segment(core)
@@ -300,7 +317,7 @@ cdef int64_t _write_piece(LogCore* core, Group* group, int first, int end) noexc
         return 0
     status = _make_room(core, group.bytes + size)
     if status == 0:
-        status = zero_ahead(core, group.bytes + size)
+        status = zero_ahead(core, core.offset + group.bytes, size)
     if status == 0:
         group.is_begun = True
         status = write_segment(core, group.parts + first, min(end, group.count) - first, size, core.offset + group.bytes)
@@ -319,7 +336,7 @@ cdef int64_t _write_pieces(LogCore* core, Group* group) noexcept nogil:
         end = _piece_end(group, first)
         status = _encode(core, group, first, end)
         if status == 0 and first == 0:
-            status = _ensure_segment(core, group.sizes[0])
+            status = _ensure_segment(core, _indivisible_bytes(core, group, end))
         if status < 0:
             return status
         before = group.bytes
@@ -330,6 +347,13 @@ cdef int64_t _write_pieces(LogCore* core, Group* group) noexcept nogil:
             core.ops.start_writing(core.disk, core.fd, core.offset + before, group.bytes - before)
         first = end
     return 0
+
+
+cdef void _start_writeback(LogCore* core, int64_t offset) noexcept nogil:
+    """Hand the disk the pieces that a group up to `offset` has completed, so that the next sync holds up appends only briefly."""
+    cdef int64_t begin = core.offset - core.offset % PIECE_BYTES, end = offset - offset % PIECE_BYTES
+    if end > begin:
+        core.ops.start_writing(core.disk, core.fd, begin, end - begin)
 
 
 cdef int64_t _write_and_index(LogCore* core, Group* group) noexcept nogil:
@@ -357,7 +381,10 @@ cdef int64_t _write_and_index(LogCore* core, Group* group) noexcept nogil:
             if core.segment_min_index == 0 or batch.first_index < core.segment_min_index:
                 core.segment_min_index = batch.first_index
             core.segment_max_index = max(core.segment_max_index, batch.first_index + batch.count - 1)
+    if core.durability == DURABILITY_INTERVAL:
+        _start_writeback(core, offset)
     core.offset = offset
+    core.segment_groups += 1
     if core.durability == DURABILITY_FSYNC and group.bytes < BULK_BYTES and core.segment_last_index != last_index:
         note_awaited(core.lock_device)
     return 0

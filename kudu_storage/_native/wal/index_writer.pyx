@@ -4,6 +4,7 @@ from libc.stdint cimport uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport free, malloc
 
+from kudu_storage._native.base.atomics cimport kudu_load, kudu_store
 from kudu_storage._native.base.disk cimport iovec
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
 from kudu_storage._native.wal.segment_files cimport PATH_BYTES, is_own_directory
@@ -40,8 +41,8 @@ cdef void index_flush(LogCore* core) noexcept nogil:
             part.iov_len = <size_t> (count * SLOT_BYTES)
             core.ops.pwritev(core.disk, core.index_fd, &part, 1, slot * SLOT_BYTES)
         slots += count * SLOT_BYTES
-        core.index_first += count
-        core.index_count -= count
+        kudu_store(&core.index_count, core.index_count - count)
+        kudu_store(&core.index_first, core.index_first + count)
 
 
 cdef void index_batch(LogCore* core, const Batch* batch, int64_t offset) noexcept nogil:
@@ -59,15 +60,25 @@ cdef void index_batch(LogCore* core, const Batch* batch, int64_t offset) noexcep
                 or (core.index_count and batch.first_index + done != core.index_first + core.index_count):
             index_flush(core)
         if core.index_count == 0:
-            core.index_first = batch.first_index + done
+            kudu_store(&core.index_first, batch.first_index + done)
         count = min(batch.count - done, BUFFER_SLOTS - core.index_count)
         slot = <int64_t*> (core.index_slots + core.index_count * SLOT_BYTES)
         for i in range(count):
-            slot[3 * i] = term
-            slot[3 * i + 1] = sequence
-            slot[3 * i + 2] = offset
-        core.index_count += count
+            kudu_store(&slot[3 * i], term)
+            kudu_store(&slot[3 * i + 1], sequence)
+            kudu_store(&slot[3 * i + 2], offset)
+        kudu_store(&core.index_count, core.index_count + count)
         done += count
+
+
+cdef bint index_find(const LogCore* core, int64_t index, int64_t* slot) noexcept nogil:
+    cdef int64_t first = kudu_load(&core.index_first)
+    cdef int i
+    if core.closing or index < first or index - first >= kudu_load(&core.index_count):
+        return False
+    for i in range(3):
+        slot[i] = kudu_load(<int64_t*> (core.index_slots + (index - first) * SLOT_BYTES) + i)
+    return True
 
 
 cdef void index_drop(LogCore* core) noexcept nogil:

@@ -13,6 +13,7 @@ from kudu_storage._native.wal.state cimport LogCore
 cdef enum:
     PATH_BYTES = 4096
     FIRST_ALLOCATION = 64 << 10         # what an idle log may hold
+    SMALL_GROUPS_MIN = 16               # in a row: COMMITs between large groups are no reason for zeros
     OUT_OF_MEMORY = -(1 << 20)          # a status that is no errno: nothing was written, and it is not the disk's fault
 
 cdef bint is_no_space(int64_t status) noexcept nogil
@@ -33,9 +34,10 @@ cdef bint is_unlinked(const LogCore* core) noexcept nogil
 cdef int make_file(LogCore* core, const char* temporary, int64_t sequence, AesKey* key) noexcept nogil
 # The next segment as a roll makes it: header, sync, its name, sync of the directory. Its descriptor, -errno or OUT_OF_MEMORY.
 cdef int make_segment(LogCore* core, int64_t sequence) noexcept nogil
-# The group-commit leader calls it before it writes `size` bytes at the open segment's offset. A file system notes of allocated space whether it
-# was ever written, and each sync of a first write has that to write too. Zeros behind those bytes spare the next groups this.
-# 0 or -errno; no space for zeros is no failure.
-cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil
+# Writes zeros from `begin` to the next multiple of 128 KiB, or to `allocated`. Returns their end, or -errno.
+cdef int64_t write_zeros(LogCore* core, int fd, int64_t begin, int64_t allocated) noexcept nogil
+# The group-commit leader calls it before it writes `size` bytes at this offset of the open segment. Zeros make the next groups
+# cheaper (docs/internals/log.md, "Zeros ahead of the entries"). 0 or -errno; no space for zeros is no failure.
+cdef int zero_ahead(LogCore* core, int64_t offset, int64_t size) noexcept nogil
 # The group-commit leader shortens the open segment only with this, so that `allocated` and `zeroed` never lie behind its end. 0 or -errno.
 cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil

@@ -42,9 +42,8 @@ cdef extern from * nogil:
 
 cdef enum:
     MAGIC_BYTES = 12                    # and the header's length
-    # Zeros make a sync cheaper by a part that does not grow with it. For larger groups they cost as much as they save.
+    # Zeros make a group cheaper by a part that does not grow with it. For larger groups they cost as much as they save.
     SMALL_GROUP_BYTES = 32 << 10
-    SMALL_GROUPS_MIN = 16               # in a row: COMMITs between large groups are no reason for zeros
     ZEROS_BYTES = 128 << 10             # a step, which one group's sync waits for
     CIPHERTEXT_BYTES = 120 << 10        # encrypted and written at a time; for more, malloc() would map fresh pages
 
@@ -109,18 +108,27 @@ cdef int64_t _write_encrypted(LogCore* core, iovec* parts, int64_t total, int64_
     return status
 
 
-cdef int zero_ahead(LogCore* core, int64_t size) noexcept nogil:
-    cdef int64_t begin = core.offset + size, end = min(begin - begin % ZEROS_BYTES + ZEROS_BYTES, core.allocated), status
-    cdef iovec part
-    if core.durability != DURABILITY_FSYNC or not core.zero_ahead:
+cdef int64_t write_zeros(LogCore* core, int fd, int64_t begin, int64_t allocated) noexcept nogil:
+    cdef int64_t end = min(begin - begin % ZEROS_BYTES + ZEROS_BYTES, allocated)
+    cdef iovec part = iovec(&ZEROS[0], <size_t> (end - begin))
+    return write_all(core, fd, &part, 1, end - begin, begin) or end
+
+
+cdef int zero_ahead(LogCore* core, int64_t offset, int64_t size) noexcept nogil:
+    cdef int64_t end = offset + size, step = end - end % ZEROS_BYTES, status
+    if not core.zero_ahead:
         return 0
-    core.small_groups = core.small_groups + 1 if size < SMALL_GROUP_BYTES else 0
-    if core.small_groups < SMALL_GROUPS_MIN or not core.zeroed < begin < end:
+    core.small_groups = core.small_groups + 1 if end - core.offset < SMALL_GROUP_BYTES else 0
+    if core.small_groups < SMALL_GROUPS_MIN or not core.zeroed < end < core.allocated:
         return 0
-    core.zeroed = end
-    part.iov_base, part.iov_len = ZEROS, <size_t> (end - begin)
-    status = write_all(core, core.fd, &part, 1, end - begin, begin)
-    return 0 if is_no_space(status) else <int> status
+    if core.durability == DURABILITY_FSYNC:
+        status = write_zeros(core, core.fd, end, core.allocated)
+    elif step >= offset:        # A large folio needs the whole step in one write, before the entries reach it.
+        status = write_zeros(core, core.fd, step, core.allocated)
+    else:
+        return 0
+    core.zeroed = min(step + ZEROS_BYTES, core.allocated)
+    return 0 if status > 0 or is_no_space(status) else <int> status
 
 
 cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil:

@@ -37,12 +37,15 @@ cdef struct Ahead:
     AheadState state
     bint unwanted               # AHEAD_BUSY: the thread that makes the segment removes it
     int64_t tried_sequence      # it is made once a segment: what failed, or was not needed, is not tried again
+    bint wants_zeros
+    int64_t resume_offset       # AHEAD_WANTED: the zeros go on when the active segment has reached it
     # under the mutex, or owned by the thread that set AHEAD_BUSY
     int fd                      # -1: no file
     AesKey key
     int64_t sequence
     int64_t allocated
     bint asked                  # for space
+    int64_t zeroed              # up to here the file has been written
 
 # An eventfd that is signalled once, when the operation is acknowledged, or never will be by this core.
 cdef struct Listener:
@@ -51,6 +54,16 @@ cdef struct Listener:
     int64_t serial
     int64_t index
     int fd
+
+# A thread that waits for an operation, on that thread's stack (sleepers.pxd).
+cdef struct Sleeper:
+    Sleeper* next
+    const Epoch* epoch          # these three are as for core_token_state()
+    int64_t serial
+    int64_t index
+    int state                   # the TokenState with which it is woken
+    Sleeper* children[2]        # the sleepers that it wakes in turn
+    uint32_t is_woken           # a futex
 
 # How long something took, in the buckets of common/durations.pyx. The group-commit leader's: kudu_store, kudu_load.
 cdef enum:
@@ -105,7 +118,7 @@ cdef struct LogCore:
     int64_t interval_us
     int64_t segment_bytes
     int64_t idle_us                 # without a group for so long a log lets go of space
-    bint zero_ahead                 # zeros are written ahead of small groups (DURABILITY_FSYNC)
+    bint zero_ahead                 # zeros are written ahead of small groups
     TruncationList* truncations
     size_t queued_bytes_max
     int64_t fork_generation
@@ -169,6 +182,7 @@ cdef struct LogCore:
     int64_t small_groups            # since the last large one
     int64_t calm_offset             # where the segment was when the log was idle
     int64_t rolls
+    int64_t segment_groups
     int64_t segment_entries
     int64_t segment_min_index
     int64_t segment_max_index
@@ -182,7 +196,7 @@ cdef struct LogCore:
     # index chunk: the group-commit leader's
     int index_fd
     int64_t index_chunk
-    uint8_t* index_slots            # slots not written yet, of consecutive indexes
+    uint8_t* index_slots            # slots not written yet, of consecutive indexes; these three: kudu_store, kudu_load
     int64_t index_first
     int64_t index_count
     # what threads of the pool do for the log; each has a reference while it is listed. `listed`: under the mutex
@@ -190,6 +204,7 @@ cdef struct LogCore:
     Job ahead_job                   # make the next segment
     Job sync_job                    # sync what an interval has left
     Job idle_job                    # see whether the log is idle
+    Sleeper* sleepers               # under the mutex; the newest first
     Listener* listeners             # under the mutex
     int event_fd                    # signalled once a group while async_waiters > 0; -1: none
     Durations append_durations      # of compressing and writing a group

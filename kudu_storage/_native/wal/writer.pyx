@@ -30,6 +30,7 @@ from kudu_storage._native.wal.core cimport (
     core_new, core_note_reported, core_poison, core_pump, core_release, core_roll, core_schedule, core_take_unreported,
     core_token_state, core_wait,
 )
+from kudu_storage._native.wal.index_writer cimport index_find
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
 )
@@ -128,7 +129,7 @@ cdef class Append:
                 self.writer.waiter_factory(self.writer)         # calls set_async
             future = self.writer.waiters.future_of(self)
             if future is not None:
-                yield from future
+                yield future
         return self
 
     cdef int _state(self) except -1:
@@ -139,6 +140,18 @@ cdef class Append:
             return TOKEN_CLOSED
         pthread_mutex_lock(&self.writer.core.mutex)
         state = core_token_state(self.writer.core, self.epoch, self.serial, 0)
+        pthread_mutex_unlock(&self.writer.core.mutex)
+        return state
+
+    cdef int _arm(self) except -1:
+        """Like _state(). If the token is pending, its writer signals the eventfd when the next group ends."""
+        cdef TokenState state
+        if self.writer is None or self.writer.is_foreign():
+            return self._state()
+        pthread_mutex_lock(&self.writer.core.mutex)
+        state = core_token_state(self.writer.core, self.epoch, self.serial, 0)
+        if state == TOKEN_PENDING:
+            self.writer.core.async_waiters = 1
         pthread_mutex_unlock(&self.writer.core.mutex)
         return state
 
@@ -251,7 +264,7 @@ cdef class LogWriter:
         sequence: number of the last segment that exists.
         term, last_term, next_index: where the log goes on: terms of new entries and of the last one.
         idle_s: without a group for so long, or up to twice that, the log lets go of space beyond 64 KiB.
-        zero_ahead: write zeros ahead of small groups, for durability 0.
+        zero_ahead: write zeros ahead of small groups.
         lock: device and inode of the directory's lock file, if the caller holds it: the log notices when the directory is gone.
         truncations: where to tell what was replaced. Default: one of its own.
         disk: the file system.
@@ -693,19 +706,7 @@ cdef class LogWriter:
 
     def arm(self, Append token not None):
         """Ask for one word on the eventfd when a group ends; True: no need to wait, the token is settled."""
-        cdef TokenState state
-        cdef LogCore* core
-        if token.writer is None:
-            raise _no_token()
-        if token.writer.is_foreign():
-            raise self._foreign()
-        core = token.writer.core        # not this one's, if the log was truncated since
-        pthread_mutex_lock(&core.mutex)
-        state = core_token_state(core, token.epoch, token.serial, 0)
-        if state == TOKEN_PENDING:
-            core.async_waiters = 1
-        pthread_mutex_unlock(&core.mutex)
-        return token._settle(state)
+        return token._settle(token._arm())
 
     def hurry(self):
         """A caller waits: let the pool write now."""
@@ -954,13 +955,27 @@ cdef class LogWriter:
         """Whether this writer knows that the closed segment replaces none of its own operations."""
         return sequence >= kudu_load(&self.core.plain_from_sequence)
 
+    def buffered_slot(self, int64_t index):
+        """Return an operation's term, segment and offset if the log index still buffers them, or None. It is only a hint."""
+        cdef int64_t slot[3]
+        cdef bint is_found
+        if self.is_foreign():
+            raise self._foreign()
+        pthread_mutex_lock(&self.core.mutex)
+        is_found = index_find(self.core, index, slot)
+        pthread_mutex_unlock(&self.core.mutex)
+        return (slot[0], slot[1], slot[2]) if is_found else None
+
     def evict(self, int64_t index):
-        """Let the cache forget what is written, up to `index`: the caller knows that no reader will ask for it soon."""
+        """Evict the written batches up to `index`, which no reader will ask for soon. Returns the cache's size in bytes."""
+        cdef size_t cache_bytes
         if self.is_foreign():
             raise self._foreign()
         pthread_mutex_lock(&self.core.mutex)
         cache_evict_to(&self.core.cache, min(index, self.core.written_index))
+        cache_bytes = self.core.cache.bytes
         pthread_mutex_unlock(&self.core.mutex)
+        return cache_bytes
 
     @property
     def state(self):

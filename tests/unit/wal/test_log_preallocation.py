@@ -376,3 +376,14 @@ def test_an_idle_log_survives_a_failure_to_release_its_space(resting: Callable[[
     writer.append_many([b"goes on"]).wait()
     assert not writer.state["poisoned"]
     disk.fail("truncate", 0, 0)
+
+
+def test_a_roll_does_not_split_a_small_synced_group(tmp_path: Path) -> None:
+    with Log.open(tmp_path, create=True, compression="none", segment_size="64KiB") as log:
+        log.writer.write_by_hand()
+        for _ in range(150):
+            for _ in range(10):
+                log.append(bytes(100))
+            log.flush()
+        assert log.writer.state["groups"] == 150
+        assert [facts.bytes > 62 << 10 for facts in log.segments()] == [True, True, True, False]

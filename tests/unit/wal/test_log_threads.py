@@ -2,15 +2,19 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from support.racing import DEADLINE_S, together
+from support.waiting import wait_until
 
 from kudu_storage import Log
-from kudu_storage.errors import Collected, LogBackpressure, LogClosed, NotYetWritten
+from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage.errors import Collected, LogBackpressure, LogClosed, LogPoisoned, NotYetWritten, WaitTimeout
 from kudu_storage.wal.tools.verify import verify
 
 CODECS = ["none", "lz4", "snappy", "zlib"]
@@ -214,3 +218,41 @@ def test_many_logs_share_the_pool(tmp_path: Path) -> None:
     for i in range(len(logs)):
         with Log.open(tmp_path / str(i)) as log:
             assert log.last.index == 480
+
+
+def test_waits_that_time_out_race_their_wake_ups(tmp_path: Path) -> None:
+    with Log.open(tmp_path, create=True) as log:
+        def work() -> None:
+            for step in range(40):
+                token = log.append(b"x")
+                with contextlib.suppress(WaitTimeout):
+                    assert token.wait(step * 1e-5).last_index <= log.durable.index
+                assert token.wait(DEADLINE_S).last_index <= log.durable.index
+
+        together(*[work] * 16)
+        assert log.durable.index == 640
+
+
+@pytest.mark.simulated
+@pytest.mark.parametrize("error", [0, errno.EIO])
+def test_each_waiting_thread_is_woken_without_waiting_for_its_timer(error: int, tmp_path: Path) -> None:
+    disk, tokens, outcomes = RecordingDisk(), [], []
+    with contextlib.suppress(LogPoisoned), Log.open(tmp_path, create=True, disk=disk) as log:
+        def wait() -> None:
+            tokens.append(token := log.append(b"x"))
+            try:
+                outcomes.append(token.wait().done)
+            except LogPoisoned:
+                outcomes.append(False)
+
+        def release() -> None:
+            wait_until(lambda: len(tokens) == 20)
+            disk.release()
+
+        log.append(b"first").wait()
+        log.writer.write_by_hand()      # So only a waiting thread can write the second group.
+        disk.fail("sync", 1 if error else 0, error)
+        disk.hold("sync")
+        began = time.monotonic()
+        together(*[wait] * 20, release)
+        assert outcomes == [not error] * 20 and time.monotonic() - began < 0.09       # of simulated time

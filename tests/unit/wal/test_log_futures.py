@@ -1,0 +1,107 @@
+"""The future of an awaited token behaves as asyncio's own does, for each kind of event loop and task."""
+from __future__ import annotations
+
+import asyncio
+import gc
+import weakref
+
+import pytest
+import uvloop
+
+from kudu_storage import Log
+from kudu_storage._native.testing.recording_disk import RecordingDisk
+
+TASK_FACTORIES = {
+    "native tasks": None,
+    "Python tasks": lambda loop, coroutine, **options: asyncio.tasks._PyTask(coroutine, loop=loop, **options),
+    **({"eager tasks": asyncio.eager_task_factory} if hasattr(asyncio, "eager_task_factory") else {})}
+
+
+@pytest.fixture(params=[*TASK_FACTORIES, pytest.param("uvloop", marks=pytest.mark.real_time)])
+def run(request, tmp_path):
+    """Runs a coroutine function with a log and its disk, which holds all writes until it is released."""
+    disk, errors = RecordingDisk(), []
+    new_loop = uvloop.new_event_loop if request.param == "uvloop" else None
+    with Log.open(tmp_path, create=True, disk=disk) as log, asyncio.Runner(debug=True, loop_factory=new_loop) as runner:
+        runner.get_loop().set_task_factory(TASK_FACTORIES.get(request.param))
+        runner.get_loop().set_exception_handler(lambda loop, context: errors.append(context))
+        disk.hold("write")
+        yield lambda main: runner.run(asyncio.wait_for(main(log, disk), 60))
+        disk.release()
+    assert not errors
+
+
+def test_asyncios_functions_take_tokens(run):
+    async def main(log, disk):
+        first, second, third = (log.append(b"x") for _ in range(3))
+        waiting = asyncio.gather(first, first, asyncio.wait_for(second, 60), asyncio.shield(third))
+        await asyncio.sleep(0)
+        disk.release()
+        assert await waiting == [first, first, second, third]
+
+    run(main)
+
+
+def test_a_timeout_ends_the_wait_and_not_the_append(run):
+    async def main(log, disk):
+        token = log.append(b"x")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(token, 0.001)
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.001):
+                await token
+        disk.release()
+        assert await token is token and list(log.payloads()) == [b"x"]
+
+    run(main)
+
+
+def test_a_cancellation_reaches_the_task_once_with_its_message(run):
+    async def main(log, disk):
+        async def stubborn():
+            token = log.append(b"x")
+            with pytest.raises(asyncio.CancelledError, match="shutting down"):
+                await token
+            disk.release()
+            return await token
+
+        task = asyncio.create_task(stubborn())
+        await asyncio.sleep(0)
+        assert "<Append 1.1..1.1>" in repr(task)
+        task.cancel("shutting down")
+        assert (await task).done
+
+    run(main)
+
+
+def test_a_task_that_was_cancelled_before_its_await_does_not_wait(run):
+    async def main(log, disk):
+        async def cancelled():
+            asyncio.current_task().cancel()
+            await log.append(b"x")
+
+        task = asyncio.create_task(cancelled())
+        await asyncio.wait([task])
+        assert task.cancelled()
+        reference = weakref.ref(task)
+        del task
+        await asyncio.sleep(0)
+        gc.collect()
+        assert reference() is None, "the log keeps a cancelled task until its disk responds"
+
+    run(main)
+
+
+def test_tasks_that_append_again_need_no_other_event(run):
+    async def main(log, disk):
+        async def produce():
+            for _ in range(20):
+                await log.append(b"x")
+
+        disk.release()
+        async with asyncio.TaskGroup() as group:
+            for _ in range(8):
+                group.create_task(produce())
+        assert log.durable.index == 160
+
+    run(main)
