@@ -10,6 +10,7 @@ _SIGNATURES = {
     "begin": (None, c_uint64, c_uint32, c_int64),
     "digest": (c_uint64,),
     "switch_count": (c_uint64,),
+    "io_call_count": (c_uint64,),
     "cpu_ns": (c_int64,),
     "notification_count": (c_uint32, c_uint32),
     "wait": (None, c_uint32, c_uint32),

@@ -25,6 +25,7 @@ static int watched_end;     /* no socket at or above it is in an epoll set */
     count; })
 
 EXPORT int epoll_ctl(int epoll, int operation, int fd, struct epoll_event *event) {
+    count_io_call();
     if (!is_socket(fd))
         return REAL(epoll_ctl)(epoll, operation, fd, event);
     Descriptor *it = &descriptors[fd];
@@ -52,6 +53,7 @@ static int ready_in(int epoll, struct epoll_event *events, int capacity) {
 }
 
 EXPORT int epoll_wait(int epoll, struct epoll_event *events, int capacity, int timeout_ms) {
+    count_io_call();
     if (!IS_SIMULATED)
         return REAL(epoll_wait)(epoll, events, capacity, timeout_ms);
     return WAIT_UNTIL_READY(ready_in(epoll, events, capacity), timeout_ms);
@@ -70,6 +72,7 @@ static int ready_among(struct pollfd *fds, nfds_t size) {
 }
 
 EXPORT int poll(struct pollfd *fds, nfds_t size, int timeout_ms) {
+    count_io_call();
     if (!IS_SIMULATED)
         return REAL(poll)(fds, size, timeout_ms);
     return WAIT_UNTIL_READY(ready_among(fds, size), timeout_ms);
@@ -94,6 +97,7 @@ static ssize_t write_to_timeline(const void *data, size_t size) {
 }
 
 EXPORT ssize_t write(int fd, const void *data, size_t size) {
+    count_io_call();
     if (kind_of(fd) == DISK_FILE)
         return disk_write(fd, data, size);
     if (IS_SIMULATED && fd == STDERR_FILENO)
@@ -108,6 +112,7 @@ EXPORT int eventfd_write(int fd, eventfd_t value) {
 }
 
 EXPORT int close(int fd) {
+    count_io_call();
     /* A socket may outlive the epoll set that watches it, and the next set may get the same number. */
     for (int watched = 0; IS_SIMULATED && watched < watched_end; watched++)
         if (descriptors[watched].epoll == fd)

@@ -155,6 +155,7 @@ static int64_t size_limit(Disk *disk, int fd) {
 }
 
 EXPORT ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     if (!disk || !size)
         return REAL(pwrite64)(fd, data, size, offset);
@@ -173,6 +174,7 @@ EXPORT ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
 }
 
 EXPORT ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t offset) {
+    count_io_call();
     if (!disk_of(fd))
         return REAL(pwritev64)(fd, parts, count, offset);
     size_t size = 0;
@@ -195,12 +197,14 @@ ssize_t disk_write(int fd, const void *data, size_t size) {
 }
 
 EXPORT ssize_t pread64(int fd, void *buffer, size_t size, off64_t offset) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     return disk && disk->error ? FAIL(disk->error) : REAL(pread64)(fd, buffer, size, offset);
 }
 
 /* Whether a page is cached must not depend on the machine's file system. */
 EXPORT ssize_t preadv64v2(int fd, const struct iovec *parts, int count, off64_t offset, int flags) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     if (disk && disk->error)
         return FAIL(disk->error);
@@ -210,6 +214,7 @@ EXPORT ssize_t preadv64v2(int fd, const struct iovec *parts, int count, off64_t 
 }
 
 EXPORT int ftruncate64(int fd, off64_t size) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     if (!disk)
         return REAL(ftruncate64)(fd, size);
@@ -222,6 +227,7 @@ EXPORT int ftruncate64(int fd, off64_t size) {
 }
 
 EXPORT int fallocate64(int fd, int mode, off64_t offset, off64_t size) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     if (!disk)
         return REAL(fallocate64)(fd, mode, offset, size);
@@ -236,6 +242,7 @@ EXPORT int fallocate64(int fd, int mode, off64_t offset, off64_t size) {
 
 /* The entry comes last: a power loss during the sync may still take the changes back. */
 EXPORT int fsync(int fd) {
+    count_io_call();
     Disk *disk = disk_of(fd);
     if (!disk)
         return IS_SIMULATED ? 0 : REAL(fsync)(fd);
@@ -277,6 +284,7 @@ static int open_on(Disk *disk, const char *path, int flags, mode_t mode) {
 }
 
 EXPORT int open64(const char *path, int flags, ...) {
+    count_io_call();
     va_list arguments;
     va_start(arguments, flags);
     mode_t mode = va_arg(arguments, mode_t);

@@ -65,7 +65,7 @@ typedef struct {
     int64_t now_ns;
     int64_t network_due_ns;     /* no packet is due earlier */
     int64_t cpu_of_killed_ns;
-    uint64_t random, digest, switch_count;
+    uint64_t random, digest, switch_count, io_call_count;
     uint32_t preempt_one_in;    /* of the mutexes that are taken; 0 never preempts */
     int64_t stall_ns_max;       /* the longest that a runnable thread waits for a CPU */
     int step_countdown, stepped_process;        /* see sim_wait_for_steps() */
@@ -104,6 +104,11 @@ extern Descriptor descriptors[DESCRIPTORS_MAX];
 #define IS_SIMULATED (self != NONE)
 #define MY_PROCESS (kernel->threads[self].process)
 #define MY_HOST (kernel->threads[self].host)
+
+static inline void count_io_call(void) {
+    if (IS_SIMULATED)
+        kernel->io_call_count++;
+}
 
 static inline Kind kind_of(int fd) {
     return IS_SIMULATED && fd >= 0 && fd < DESCRIPTORS_MAX ? descriptors[fd].kind : OTHER;

@@ -378,6 +378,10 @@ EXPORT uint64_t sim_digest(void) {
     return kernel->digest;
 }
 
+EXPORT uint64_t sim_io_call_count(void) {
+    return kernel->io_call_count;
+}
+
 EXPORT uint64_t sim_switch_count(void) {
     return kernel->switch_count;
 }

@@ -173,6 +173,7 @@ EXPORT int getsockopt(int fd, int level, int name, void *value, socklen_t *size)
 
 /* -- bytes --------------------------------------------------------------------------------------------------------- */
 EXPORT ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
+    count_io_call();
     if (kind_of(fd) == UNIX_SOCKET)
         return unix_send(fd, message, flags);
     if (!is_socket(fd))
@@ -190,6 +191,7 @@ EXPORT ssize_t send(int fd, const void *data, size_t size, int flags) {
 }
 
 EXPORT ssize_t recv(int fd, void *buffer, size_t size, int flags) {
+    count_io_call();
     if (kind_of(fd) == UNIX_SOCKET)
         return unix_receive(fd, buffer, size, flags);
     if (!is_socket(fd))

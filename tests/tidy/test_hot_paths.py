@@ -1,0 +1,140 @@
+"""The hot paths stay as cheap as recorded. Their costs are counted on the simulated kernel, so they never vary.
+
+A count fails if it is a tenth above its record, or so far below that the record should be lowered. The message has the
+new counts. Work within a native function is not seen; `python bench cluster.write_instructions` counts that.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import sys
+from typing import NamedTuple
+
+import pytest
+from sim.cluster.kernel import kernel
+from support.replicas.replica_group import Group
+from support.waiting import in_loop
+
+from kudu_storage import Log, Tablet, schema_of
+
+pytestmark = pytest.mark.simulated
+PAYLOAD = bytes(256)
+OPERATIONS = 1024
+
+
+class Counts(NamedTuple):
+    python_calls: int       # of functions and of builtins, in the caller's thread
+    io_calls: int           # system calls on files, sockets and event loops, in all threads
+
+
+RECORDED_WITH = (3, 11)     # asyncio makes other calls in each version of Python.
+RECORDED = {
+    "append": Counts(4, 2053),
+    "awaited append": Counts(3576, 264),
+    "read": Counts(390, 50),
+    "read after a cache miss": Counts(6791, 384),
+    "replicated write": Counts(60860, 7092),
+    "lookup": Counts(7172, 0),
+    "transaction": Counts(22534, 257),
+}
+
+
+@contextlib.contextmanager
+def as_recorded(path):
+    python_calls = 0
+
+    def count(frame, event, argument):
+        nonlocal python_calls
+        python_calls += event in ("call", "c_call")
+
+    gc.collect()
+    io_calls_before = kernel.io_call_count()
+    sys.setprofile(count)
+    try:
+        yield
+    finally:
+        sys.setprofile(None)
+    counts = Counts(python_calls, kernel.io_call_count() - io_calls_before)
+    for name in Counts._fields if sys.version_info[:2] == RECORDED_WITH else ["io_calls"]:
+        recorded = getattr(RECORDED[path], name)
+        assert 0.8 * recorded <= getattr(counts, name) <= 1.1 * recorded, f"{path}: {counts}"
+
+
+@pytest.fixture
+def log(tmp_path):
+    with Log.open(tmp_path, create=True, compression="none") as opened:
+        opened.append(PAYLOAD).wait()
+        yield opened
+
+
+@pytest.fixture
+def tablet(tmp_path):
+    with Tablet.open(tmp_path, create=schema_of({"id": "int64 key", "name": "string"})) as opened:
+        with opened.transaction() as transaction:
+            for key in range(OPERATIONS):
+                transaction.insert({"id": key, "name": "name"})
+        yield opened
+
+
+def test_an_append(log):
+    with as_recorded("append"):
+        for _ in range(OPERATIONS):
+            log.append(PAYLOAD).wait()
+
+
+@in_loop
+async def test_an_awaited_append(log):
+    async def produce():
+        for _ in range(OPERATIONS // 16):
+            await log.append(PAYLOAD)
+
+    await produce()
+    with as_recorded("awaited append"):
+        await asyncio.gather(*(produce() for _ in range(16)))
+
+
+def test_a_read(log):
+    for _ in range(256):
+        log.append_many([PAYLOAD] * 128).wait()
+    log.get(1)
+    with as_recorded("read"):
+        for _ in log.read():
+            pass
+
+
+def test_a_read_of_recent_entries_after_a_cache_miss(log):
+    for _ in range(64):
+        log.append_many([PAYLOAD * 16] * 16).wait()
+    log.writer.evict(log.last.index)
+    log.get(1)
+    with as_recorded("read after a cache miss"):
+        for first in range(2, log.last.index, 16):
+            log.read_batches(first, first + 15, 1 << 20)
+
+
+@in_loop
+async def test_a_replicated_write(tmp_path):
+    async with Group(tmp_path, wire=True) as group:
+        leader = await group.leader()
+        await leader.submit(b"first")
+        await group.level()
+        with as_recorded("replicated write"):
+            for _ in range(OPERATIONS // 4):
+                await leader.submit(b"value")
+
+
+def test_a_lookup(tablet):
+    tablet.flush()
+    tablet.get(0)
+    with as_recorded("lookup"):
+        for key in range(OPERATIONS):
+            tablet.get(key)
+
+
+def test_a_transaction(tablet):
+    with as_recorded("transaction"):
+        for first in range(OPERATIONS, 2 * OPERATIONS, 8):
+            with tablet.transaction() as transaction:
+                for key in range(first, first + 8):
+                    transaction.insert({"id": key, "name": "name"})
