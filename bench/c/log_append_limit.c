@@ -1,9 +1,10 @@
 /* The file system's limit for appending to a log: what no log can do without, and nothing else.
  *
  *     log_append_limit --dir DIR --data POOL --batch N --entry-bytes N --entries N [--envelope N] [--group N]
- *                      [--lz4-lib SO] [--segment-bytes N]
+ *                      [--lz4-lib SO] [--segment-bytes N] [--sync-segments]
  *         One thread. Per batch: copy each entry behind its envelope, CRC-32C of body and header, one pwrite into a file
  *         preallocated by fallocate; files roll at the segment size. No sync. --group N: one pwritev per N batches.
+ *         --sync-segments: writeback starts after every 512 KiB, and a file is synced before the next one begins.
  *     log_append_limit ... --sync --seconds N --producers N [--zeroed] [--direct] [--one-thread]
  *         Threads that append a batch each and wait until it is durable: one write and one fdatasync per group, a group
  *         being whatever arrived during the one before. --zeroed: segments are filled with zeros and synced ahead by a
@@ -23,7 +24,7 @@
 
 #include "limit.h"
 
-enum { GROUP_MAX = 1024, BLOCK_BYTES = 4096, SAMPLES_MAX = 1 << 18 };
+enum { GROUP_MAX = 1024, BLOCK_BYTES = 4096, SAMPLES_MAX = 1 << 18, WRITEBACK_BYTES = 512 << 10 };
 
 typedef int (*compress_fn)(const char *source, char *target, int source_bytes, int target_bytes);
 typedef int (*bound_fn)(int bytes);
@@ -36,7 +37,7 @@ static struct {
     uint64_t entries, pool_mask;
     compress_fn compress;
     uint8_t *scratch;           /* body before compression */
-    int zeroed, direct;
+    int zeroed, direct, syncs_segments;
 } job;
 
 /* ---- a batch ----------------------------------------------------------------------------------------------------- */
@@ -102,6 +103,8 @@ static int open_segment(uint64_t number, int zeroed, int direct) {
 }
 
 static void close_segment(struct segment *segment) {
+    if (segment->fd >= 0 && job.syncs_segments && fdatasync(segment->fd) < 0)
+        die("fdatasync");
     if (segment->fd >= 0 && (ftruncate(segment->fd, segment->offset) < 0 || close(segment->fd) < 0))
         die("cannot close a segment");
     segment->fd = -1;
@@ -136,6 +139,8 @@ static void append_all(void) {
         if (count != (ssize_t)bytes)
             die("short write");
         segment.offset += bytes;
+        if (job.syncs_segments && segment.offset % WRITEBACK_BYTES < bytes)
+            sync_file_range(segment.fd, 0, segment.offset - segment.offset % WRITEBACK_BYTES, SYNC_FILE_RANGE_WRITE);
         written += bytes;
     }
     close_segment(&segment);
@@ -374,6 +379,7 @@ int main(int argc, char **argv) {
     job.segment_bytes = option_number(argc, argv, "--segment-bytes", 8 << 20);
     job.zeroed = has_option(argc, argv, "--zeroed");
     job.direct = has_option(argc, argv, "--direct");
+    job.syncs_segments = has_option(argc, argv, "--sync-segments");
     job.body_bytes = job.batch * (job.envelope_bytes + job.entry_bytes);
     job.stored_max = job.body_bytes;
     job.envelope = need(malloc(job.envelope_bytes + 1));

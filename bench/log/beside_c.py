@@ -16,6 +16,7 @@ import pytest
 
 from bench.log.compare import cells
 from bench.log.compare.cells import Cell
+from bench.log.compare.floors import floor_of
 from bench.log.compare.measure import Bench, Result, Spread
 
 SCALE: Final = dataclasses.replace(cells.QUICK, append_bytes=64 << 20, append_calls=40_000, durable_seconds=0.3)
@@ -50,15 +51,19 @@ def measure(request: pytest.FixtureRequest, cell: Cell) -> list[Result]:
     bench = _bench_in(request.getfixturevalue("work_dir"))
     runs: dict[str, list[Result]] = {system: [] for system in cell.systems}
     ours, limits = runs.values()
+    floors: list[float] = []
 
     def run_round() -> None:
         for system in cell.systems[::-1] if len(ours) % 2 else cell.systems:
             runs[system].append(bench.run_once(cell, system, {}))
+        if (floor := floor_of(bench, cell, ours[-1], limits[-1])) is not None:
+            floors.append(floor)
         _TIME.seconds += 1 / ours[-1]["entries_per_s"]
 
     benchmark.pedantic(run_round, rounds=request.config.getoption("rounds", 3))
     spread = Spread.of([run["entries_per_s"] / limit["entries_per_s"] for run, limit in zip(ours, limits, strict=True)])
     assert spread is not None
     benchmark.extra_info.update(entry_bytes=cell.entry_bytes, over_limit=dataclasses.astuple(spread),
+                                floor=statistics.median(floors) if floors else None,
                                 limit_entries_per_s=statistics.median(limit["entries_per_s"] for limit in limits))
     return ours

@@ -32,6 +32,7 @@ GROUP_BYTES = 1 << 20       # what c-grouped joins into one pwritev, at most
 C_FLAGS: dict[str, tuple[str, ...]] = {
     "c": (), "c-bare": (), "c-grouped": (), "c-two-step": ("--two-step",), "c-one-thread": ("--one-thread",),
     "c-zeroed": ("--zeroed",), "c-direct": ("--direct",), "c-zeroed-direct": ("--zeroed", "--direct"),
+    "c-interval": ("--sync-segments",),
 }
 WORDS = ("insert", "update", "tablet", "leader", "peer-0", "commit", "row", "INT64", "timestamp=", "value:", ", ")
 
@@ -158,7 +159,7 @@ class Bench:
         group = max(1, min(1000, GROUP_BYTES // (cell.batch * cell.entry_bytes))) if system == "c-grouped" else 1
         return self._c("log_append_limit", "--dir", directory, "--data", self.pool(cell.entry_bytes),
                        "--batch", cell.batch, "--entry-bytes", cell.entry_bytes, "--entries", calls * cell.batch,
-                       "--envelope", envelope, "--group", group, lz4=cell.compression == "lz4")
+                       "--envelope", envelope, "--group", group, *C_FLAGS[system], lz4=cell.compression == "lz4")
 
     def _durable(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
         if system in C_FLAGS:
@@ -171,7 +172,10 @@ class Bench:
                             seconds=self.scale.durable_seconds)
 
     def _scan(self, cell: Cell, system: str, directory: Path, state: dict[str, Path]) -> Result:
-        if system in C_FLAGS:
+        expected = cells.call_count(cell, _read_scale(self.scale)) * cell.batch
+        if system == "driver":
+            result = self._python("count", cell, system, directory, entries=expected)
+        elif system in C_FLAGS:
             result = self._c("log_read_limit", *_segments(state["files"]), lz4=cell.compression == "lz4")
             result = _in_entries(result, cell.batch)
         else:
@@ -179,7 +183,6 @@ class Bench:
                                   compression=cell.compression)
             if system == "kudu-native":
                 result = _in_entries(result, cell.batch)
-        expected = cells.call_count(cell, _read_scale(self.scale)) * cell.batch
         if result["entries"] != expected:
             raise Failed(f"{result['entries']} entries were read, {expected} were written")
         return result

@@ -15,8 +15,9 @@ from pathlib import Path
 
 from bench.log.compare import cells
 from bench.log.compare.cells import Cell
+from bench.log.compare.floors import floor_of
 from bench.log.compare.measure import Bench, cpu_per_entry
-from bench.shared.rounds import print_rounds
+from bench.shared.rounds import print_rounds, spread
 
 SCALE = dataclasses.replace(cells.FULL, durable_seconds=2, read_bytes=128 << 20)
 SIDES = {"naive": "plain Python", "lmdb": "LMDB"}
@@ -52,6 +53,9 @@ def main() -> None:
                 side: [{"entries per second": run["entries_per_s"], "CPU time per entry, ns": cpu_per_entry(run) * 1e9}
                        for run in outcome.runs[system] if run is not None]
                 for side, system in zip(("ours", SIDES.get(cell.systems[1], "C")), cell.systems, strict=True)})
+            if cell.systems[1] not in SIDES and cell.systems[0] != "kudu-blocks":
+                floors = [floor_of(bench, cell, *runs) for runs in zip(*outcome.runs.values(), strict=True)]
+                print(f"  {'floor / C':102}", spread(floors))
 
 
 if __name__ == "__main__":

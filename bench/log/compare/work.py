@@ -11,25 +11,38 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import gc
+import itertools
 import json
 import os
+import queue
 import resource
 import signal
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+import types
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from bench.log.compare.peers import PEERS, KuduLog, Peer, make_batches, make_producers, make_rows, prepared_batches
+from bench.log.compare.peers import (
+    PEERS,
+    Driver,
+    KuduLog,
+    Peer,
+    make_batches,
+    make_producers,
+    make_rows,
+    prepared_batches,
+)
 
 WARM_UP_CALLS_MAX = 32
 
 Spec = dict[str, Any]
 Result = dict[str, Any]
+Calls = Generator[list[bytes], None, None]
 
 
 class Clock:
@@ -90,17 +103,38 @@ def durable(spec: Spec) -> Result:
     return {**result, "p50_us": samples[len(samples) // 2] * 1e6, "p99_us": samples[len(samples) * 99 // 100] * 1e6}
 
 
+def _taking_turns(producers: list[Calls]) -> list[Calls]:
+    """Make each thread sleep once for each call, as it must with any log, until the thread before it wakes it."""
+    os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})     # A switch is cheapest if no other core must wake up.
+    turns: list[queue.SimpleQueue[None]] = [queue.SimpleQueue() for _ in producers]
+
+    def in_turn(number: int) -> Calls:
+        wait, wake_next = turns[number - 1].get, turns[number].put
+        for entries in producers[number]:
+            wait()
+            try:
+                yield entries
+            finally:
+                wake_next(None)
+
+    turns[-2].put(None)     # The thread that starts last begins.
+    return [in_turn(number) for number in range(len(producers))]
+
+
 def _with_threads(spec: Spec) -> tuple[Result, list[float]]:
     peer, pool, samples = open_peer(spec), read_pool(spec), []
     peer.each(make_batches(pool, 4, 1))
     producers = make_producers(pool, spec["producers"])
+    if isinstance(peer, Driver) and spec["producers"] > 1:
+        producers = _taking_turns(producers)
     clock = Clock()
     until = clock.wall + spec["seconds"]
 
-    def produce(calls: Iterator[list[bytes]]) -> None:
+    def produce(calls: Calls) -> None:
         for entries in calls:
             started = time.perf_counter()
             if started >= until:
+                calls.close()
                 return
             peer.commit(entries)
             samples.append(time.perf_counter() - started)
@@ -118,6 +152,12 @@ def _with_threads(spec: Spec) -> tuple[Result, list[float]]:
     return result, samples
 
 
+@types.coroutine
+def _next_turn(entries: list[bytes]) -> Iterator[None]:
+    """Suspend a task in the cheapest way that asyncio has."""
+    yield
+
+
 async def _with_tasks(spec: Spec) -> tuple[Result, list[float]]:
     """A program without an awaitable is run as asyncio programs run such: in a pool of as many threads as tasks."""
     peer, pool, samples = open_peer(spec), read_pool(spec), []
@@ -127,6 +167,8 @@ async def _with_tasks(spec: Spec) -> tuple[Result, list[float]]:
         return loop.run_in_executor(threads, peer.commit, entries)
 
     commit: Callable[[list[bytes]], Any] = peer.log.append_many if isinstance(peer, KuduLog) else submit
+    if isinstance(peer, Driver):
+        commit = _next_turn
     await commit(pool[:1])
     producers = make_producers(pool, spec["producers"])
     clock = Clock()
@@ -179,6 +221,14 @@ def scan(spec: Spec) -> Result:
     result = clock.result(count)
     peer.close()
     return result
+
+
+def count_alone(spec: Spec) -> Result:
+    """The loop of a scan, without a log."""
+    clock, count = Clock(), 0
+    for _ in itertools.repeat(None, spec["entries"]):
+        count += 1
+    return clock.result(count)
 
 
 def warm_up(system: str) -> None:
@@ -301,6 +351,7 @@ def host_c(arguments: list[str]) -> int:
 JOBS: dict[str, Callable[[Spec], Result]] = {
     "append": append, "durable": durable, "fill": fill, "scan": scan, "random": random_reads, "open": open_log,
     "scan-segments": lambda spec: scan_segments(Path(spec["directory"])), "cache": cache, "memory": memory,
+    "count": count_alone,
 }
 
 if __name__ == "__main__":
