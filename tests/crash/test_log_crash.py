@@ -140,7 +140,7 @@ def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": codec}
     with scripted(tmp_path / "log", **options) as script:
         RUNS[run](script)
-    crash_everywhere(script, counts, tries(2), **options)
+    crash_everywhere(script, counts, max(tries(2), 2), **options)       # With fewer, there are no thousand states.
     counts.runs.add(f"{run} {codec}")
 
 
