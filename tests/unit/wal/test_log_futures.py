@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 import weakref
 
 import pytest
@@ -11,10 +12,11 @@ import uvloop
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 
-TASK_FACTORIES = {
-    "native tasks": None,
-    "Python tasks": lambda loop, coroutine, **options: asyncio.tasks._PyTask(coroutine, loop=loop, **options),
-    **({"eager tasks": asyncio.eager_task_factory} if hasattr(asyncio, "eager_task_factory") else {})}
+TASK_FACTORIES = {"native tasks": None}
+if sys.version_info >= (3, 12):
+    TASK_FACTORIES["eager tasks"] = asyncio.eager_task_factory
+if sys.version_info < (3, 14):      # Later, asyncio.timeout() does not work in them.
+    TASK_FACTORIES["Python tasks"] = lambda loop, task, **options: asyncio.tasks._PyTask(task, loop=loop, **options)
 
 
 @pytest.fixture(params=[*TASK_FACTORIES, pytest.param("uvloop", marks=pytest.mark.real_time)])
