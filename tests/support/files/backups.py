@@ -19,6 +19,7 @@ def people(path: Path, **options: Any) -> Tablet:
     upsert(tablet, range(50, 150), "second")
     tablet.flush()
     upsert(tablet, range(140, 160), "third")
+    tablet.log.flush()      # Otherwise the last COMMIT may reach the log between two backups.
     return tablet
 
 
