@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError, Message
 
 from consensus.raft.origin import OLD_FILES, Founders, Origin
 from consensus.transport.names import Names
-from kudu_storage.common.varint import encode_varint
+from kudu_storage._native.encoding.fields import bytes_field
 from kudu_storage.errors import BadFrame
 from kudu_storage.protos import pb, unknown_fields
 from kudu_storage.rpc.core.framing import Buffer
@@ -121,7 +121,7 @@ def announced_of(response: pb.TSHeartbeatResponsePB) -> list[pb.TSInfoPB]:
 
 def put_bytes(message: Message, number: int, data: bytes) -> None:
     """Add a field of bytes that the message's schema does not define."""
-    message.MergeFromString(encode_varint(number << 3 | 2) + encode_varint(len(data)) + data)
+    message.MergeFromString(bytes_field(number, data))
 
 
 def bytes_of(message: Message, number: int) -> list[bytes]:

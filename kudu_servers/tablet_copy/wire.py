@@ -13,9 +13,9 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.encoding.fields import field_prefix, varint_field
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
-from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFrame, CopyRefused, CopySessionLost, KuduStorageError, RemoteError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
@@ -148,9 +148,9 @@ def encode_piece(data: bytes, offset: int, total: int) -> tuple[bytes, bytes, by
 
         0A <size> | 08 <offset> 12 <size> <data> 1D <crc32, 4 bytes> 20 <total>
     """
-    head = b"\x08" + encode_varint(offset) + b"\x12" + encode_varint(len(data))
-    tail = b"\x1d" + _CRC.pack(crc32c(data)) + b"\x20" + encode_varint(total)
-    return b"\x0a" + encode_varint(len(head) + len(data) + len(tail)) + head, data, tail
+    head = varint_field(1, offset) + field_prefix(2, len(data))
+    tail = b"\x1d" + _CRC.pack(crc32c(data)) + varint_field(4, total)
+    return field_prefix(1, len(head) + len(data) + len(tail)) + head, data, tail
 
 
 class Chunk(NamedTuple):

@@ -29,10 +29,11 @@ from kudu_storage.client.cluster.direct_calls import complete
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
+from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.partitioning import Partitioning
-from kudu_storage.client.refused_rows import conditions_of, outcomes_of
+from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
@@ -266,9 +267,8 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
 
         async def send(operations: Operations, timeout_s: float | None) -> Outcomes:
-            deadline = Deadline(default_s if timeout_s is None else timeout_s)
-            written = await cluster.writer.write(info, operations.batch, deadline, conditions_of(operations))
-            return outcomes_of(info, operations, written)
+            write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s)
+            return outcomes_of(info, operations, await complete(write))
 
         self._rows = RowWriter(lambda _: info.empty_batch.empty_copy(), send,
                                lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))

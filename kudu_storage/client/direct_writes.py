@@ -1,4 +1,4 @@
-"""One request of row operations that the synchronous client writes and waits for."""
+"""One request of row operations that a table writes and waits for."""
 from __future__ import annotations
 
 from typing import TYPE_CHECKING

@@ -34,6 +34,8 @@ def conditions_of(operations: Operations) -> BatchConditions | None:
 def outcomes_of(table: TableInfo, operations: Operations, written: Written) -> Outcomes:
     """Return the outcomes by position. That of an atomic batch is its first failure, at position 0."""
     outcomes: Outcomes = {position: values_of(table.client_schema, cells) for position, cells in written.values.items()}
+    if not (written.refused or written.lost or operations.is_atomic):
+        return outcomes
     refused = sorted(one for one in written.refused if one.message != NOT_APPLIED) or sorted(written.refused)
     keys = _keys_of(table, operations.batch, [one.position for one in refused])
     for one, key in zip(refused, keys, strict=True):

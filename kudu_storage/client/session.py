@@ -439,8 +439,9 @@ class Session:
 
     def _count(self, written: Written) -> None:
         with self._lock:
-            for name in METRICS:
-                self._metrics[name] += written.metrics.totals.get(name, 0)
+            for reported in written.metrics:
+                for name in METRICS:
+                    self._metrics[name] += getattr(reported, name)
 
     def _note_errors(self, batch: Batch, errors: list[KuduError]) -> None:
         with self._lock:

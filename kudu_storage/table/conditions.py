@@ -37,6 +37,8 @@ def expectation(schema: Schema, expect: Mapping[str, Any]) -> Condition:
 
 def key_record(schema: Schema, key: Any) -> dict[str, Any]:
     """Return a primary key, in any form that get() takes, as a dict by column name. Raises InvalidArgument."""
+    if schema.key_column_count == 1 and type(key) in (int, str):        # The usual key needs no further check.
+        return {schema.columns[0].name: key}
     names = schema.primary_keys()
     values = key if isinstance(key, tuple | list | Mapping) else (key,)
     record = dict(values) if isinstance(values, Mapping) else dict(zip(names, values, strict=False))
@@ -70,8 +72,8 @@ def _by_position(schema: Schema, values: Mapping[str, Any], what: str) -> list[t
         raise WrongType(f"{what} must be a dict of values by column name, not {values!r:.80}")
     if not values:
         raise InvalidArgument(f"{what} must name at least one column")
-    placed = ((_position(schema, name), value) for name, value in values.items())
-    return [(position, fitting_value(schema.columns[position], value)) for position, value in placed]
+    return [(position := _position(schema, name), fitting_value(schema.columns[position], value))
+            for name, value in values.items()]
 
 
 def _position(schema: Schema, name: str) -> int:

@@ -7,6 +7,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kudu_storage._native.applying.commit_writer import FailedRow
+from kudu_storage._native.encoding.fields import bytes_field, varint_field
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import pb
@@ -16,18 +17,21 @@ from kudu_storage.table.conditions import INCREMENT, Cells, Condition
 VERSION_COLUMN: Final = "kudu_storage.version_column"
 # The WriteConditionsPB of an atomic batch without expectations or increments.
 ONLY_ATOMIC: Final = b"\x18\x01"
-_CONDITIONS_TAG: Final = encode_varint(2001 << 3 | 2)
-_VERDICTS_TAG: Final = encode_varint(2002 << 3 | 2)
 
 
 def conditions_field(conditions: Mapping[int, Condition], atomic: bool) -> bytes:
     """Return the field to append to a client's WriteRequestPB, or nothing for a plain write."""
-    message = pb.WriteConditionsPB(increments=[row for row, one in conditions.items() if one.increments],
-                                   atomic=atomic or None)
+    fields, increments = [], []
     for row, one in conditions.items():
         if one.expected:
-            _put_cells(message.expectations.add(row_index=row), one.expected)
-    return _field(_CONDITIONS_TAG, message.SerializeToString())
+            fields.append(bytes_field(1, _row_cells(row, one.expected)))
+        if one.increments:
+            increments.append(encode_varint(row))
+    if increments:
+        fields.append(bytes_field(2, b"".join(increments)))
+    if atomic:
+        fields.append(ONLY_ATOMIC)
+    return bytes_field(2001, b"".join(fields)) if fields else b""
 
 
 def parse_conditions(data: bytes) -> tuple[dict[int, Condition], bool]:
@@ -46,23 +50,22 @@ def parse_conditions(data: bytes) -> tuple[dict[int, Condition], bool]:
 
 def verdicts_field(failures: Iterable[FailedRow], values: Mapping[int, Cells], is_aborted: bool) -> bytes:
     """Return the field to add to the logged WriteRequestPB. `failures` must be in row order."""
-    response = pb.WriteResponsePB()
+    fields = []
     for failure in failures:
-        response.per_row_errors.add(row_index=failure.number, error={"code": failure.code, "message": failure.reason})
-    verdicts = pb.WriteVerdictsPB(aborted=is_aborted)
+        status = varint_field(1, failure.code) + bytes_field(2, failure.reason.encode())
+        fields.append(bytes_field(2, varint_field(1, failure.number) + bytes_field(2, status)))     # per_row_errors
     for row, cells in values.items():
-        _put_cells(verdicts.values.add(row_index=row), cells)
-    return _field(_VERDICTS_TAG, response.SerializeToString() + verdicts.SerializeToString())
+        fields.append(bytes_field(2001, _row_cells(row, cells)))
+    return bytes_field(2002, b"".join(fields) + varint_field(2002, is_aborted))
 
 
 def cells_of(row: pb.RowCellsPB) -> Cells:
     return tuple([(cell.column, cell.value if cell.HasField("value") else None) for cell in row.cells])
 
 
-def _put_cells(row: pb.RowCellsPB, cells: Cells) -> None:
+def _row_cells(row: int, cells: Cells) -> bytes:
+    """Encode a RowCellsPB."""
+    fields = [varint_field(1, row)]
     for column, value in cells:
-        row.cells.add(column=column, value=value)
-
-
-def _field(tag: bytes, data: bytes) -> bytes:
-    return tag + encode_varint(len(data)) + data if data else b""
+        fields.append(bytes_field(2, varint_field(1, column) + (b"" if value is None else bytes_field(2, value))))
+    return b"".join(fields)

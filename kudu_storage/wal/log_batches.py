@@ -7,9 +7,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from kudu_storage._native.encoding.fields import bytes_field, varint_field
 from kudu_storage._native.wal.entries import CachedBatch
 from kudu_storage._native.wal.operations import look
-from kudu_storage.common.varint import encode_varint
 from kudu_storage.wal.log_reader import CHUNK_BYTES, Source
 
 # A batch of the cache, or the bytes of a LogEntryBatchPB.
@@ -89,5 +89,4 @@ def _still(last: int, below: int) -> int:
 
 def entry_bytes(kind: int, message: bytes) -> bytes:
     """Encode a message as one `entry` field of a LogEntryBatchPB. Its field number in the entry is `kind` + 1."""
-    entry = bytes((0x08, kind, (kind + 1) << 3 | 2)) + encode_varint(len(message)) + message
-    return b"\x0a" + encode_varint(len(entry)) + entry
+    return bytes_field(1, varint_field(1, kind) + bytes_field(kind + 1, message))

@@ -16,19 +16,18 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kudu_storage._native.encoding.fields import bytes_field, field_prefix
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import Attempt, call_leader, leads_no_more, response_of
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.client.cluster.write_order import WriteOrder, WriteSlot
-from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import ClusterError, ConditionFailed, InvalidArgument, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
@@ -73,7 +72,7 @@ class Written:
     conditions: BatchConditions | None = None
     refused: list[Refused] = field(default_factory=list)
     lost: list[Lost] = field(default_factory=list)
-    metrics: Metrics = field(default_factory=Metrics)
+    metrics: list[pb.ResourceMetricsPB] = field(default_factory=list)       # of each response
     values: dict[int, Cells] = field(default_factory=dict)      # the sums of increments, by position
 
     @property
@@ -322,7 +321,7 @@ def _unsupported(what: str, server: TabletServer, earlier_attempts: int) -> Clus
 
 
 def _note(response: pb.WriteResponsePB, part: RoutedRows, written: Written) -> None:
-    written.metrics.add(response.resource_metrics)
+    written.metrics.append(response.resource_metrics)
     if written.conditions is not None:
         _note_verdicts(response, part, written)
     elif response.per_row_errors:
@@ -363,12 +362,11 @@ def _write_request(table: TableInfo, tablet: Tablet, part: RoutedRows, timestamp
     authz_token = 6
     """
     schema, rows, indirect = table.client_schema_bytes, part.rows_data, part.indirect_data
-    rows_head = b"\x12" + encode_varint(len(rows))
-    indirect_head = b"\x1a" + encode_varint(len(indirect)) if len(indirect) else b""
+    rows_head = field_prefix(2, len(rows))
+    indirect_head = field_prefix(3, len(indirect)) if len(indirect) else b""
     operations = len(rows_head) + len(rows) + len(indirect_head) + len(indirect)
-    head = b"".join((b"\x0a", encode_varint(len(tablet.id)), tablet.id.encode(),
-                     b"\x12", encode_varint(len(schema)), schema, b"\x1a", encode_varint(operations), rows_head))
+    head = bytes_field(1, tablet.id.encode()) + bytes_field(2, schema) + field_prefix(3, operations) + rows_head
     tail = b"\x29" + timestamp.to_bytes(8, "little") if timestamp else b""
     if authz_token:
-        tail += b"\x32" + encode_varint(len(authz_token)) + authz_token
+        tail += bytes_field(6, authz_token)
     return [head, rows, indirect_head, indirect, tail + conditions_field]

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from google.protobuf.message import DecodeError
 
+from kudu_storage._native.encoding.fields import bytes_field
 from kudu_storage._native.messages.rpc_frames import (
     COPY_BYTES_MAX,
     Frame,
@@ -173,16 +174,11 @@ class Method:
         """The name of the service."""
         self.name = name
         """The name of the method."""
-        body = _encode_text(b"\x0a", service) + _encode_text(b"\x12", name)
-        self.encoded = b"\x32" + encode_varint(len(body)) + body    # remote_method = 6
+        remote_method = bytes_field(1, service.encode()) + bytes_field(2, name.encode())
+        self.encoded = bytes_field(6, remote_method)
 
     def __repr__(self) -> str:
         return f"{self.service}.{self.name}"
-
-
-def _encode_text(tag: bytes, text: str) -> bytes:
-    data = text.encode()
-    return tag + encode_varint(len(data)) + data
 
 
 # -- ErrorStatusPB -----------------------------------------------------------------------------------------------------
@@ -198,12 +194,11 @@ class ErrorStatus(NamedTuple):
 def encode_error(call_id: int, code: int, message: str, extensions: Mapping[int, Buffer] | None = None,
                  unsupported_flags: Sequence[int] = ()) -> list[Buffer]:
     """Encode an error response."""
-    text = message.encode("utf-8", "replace")
-    body = b"\x0a" + encode_varint(len(text)) + text + b"\x10" + encode_varint(code)
+    body = bytes_field(1, message.encode("utf-8", "replace")) + b"\x10" + encode_varint(code)
     for flag in unsupported_flags:
         body += b"\x18" + encode_varint(flag)
     for number, data in (extensions or {}).items():
-        body += encode_varint(number << 3 | 2) + encode_varint(len(data)) + bytes(data)
+        body += bytes_field(number, data)
     return encode_response(call_id, body, is_error=True)
 
 

@@ -378,8 +378,10 @@ class SoleLeader:
         TabletFailed.
         """
         if not operation.settled:
-            with contextlib.suppress(NoSpace):      # reported by settle(), which forgets the operation
+            try:  # noqa: SIM105 (suppress() would add three calls to each write)
                 operation.token.wait(timeout)
+            except NoSpace:     # settle() reports it, and forgets the operation.
+                pass
         return self.settle(operation)
 
     def settle(self, operation: InFlight) -> InFlight:

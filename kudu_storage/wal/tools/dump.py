@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, Literal, TextIO
 
-from kudu_storage.common.varint import encode_varint
+from kudu_storage._native.encoding.fields import bytes_field
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import debug_string, short_debug_string
@@ -211,5 +211,4 @@ def _as_bytes(value: str | bytes) -> bytes:
 def _set_strings(message: Any, field: Any, values: list[bytes]) -> None:
     """Set a field through the wire format, because truncated text may be invalid UTF-8, which the setter rejects."""
     message.ClearField(field.name)
-    tag = encode_varint(field.number << 3 | 2)
-    message.MergeFromString(b"".join(tag + encode_varint(len(v)) + v for v in values))
+    message.MergeFromString(b"".join(bytes_field(field.number, value) for value in values))
