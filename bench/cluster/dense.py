@@ -170,9 +170,10 @@ class Run:
 
     def _rate(self, name: str, work: Callable[[], None], row_count: int, unit: float) -> Figures:
         """The rate in units of so many rows, and the CPU time, which includes the maintenance that ran meanwhile."""
-        cpu = self._cpu()
+        cpu, client_cpu = self._cpu(), time.process_time()
         rate, short_name = row_count / self._time(work) / unit, name.partition(",")[0]
-        return {name: rate, f"... {short_name}: servers' CPU, s": self._cpu() - cpu}
+        return {name: rate, f"... {short_name}: servers' CPU, s": self._cpu() - cpu,
+                f"... {short_name}: client's CPU, s": time.process_time() - client_cpu}
 
     def _time(self, work: Callable[[], None]) -> float:
         if self.options.cold:

@@ -10,6 +10,8 @@
 The key is (host, time), and rows arrive in order of time. Each engine has one tablet server and four tablets, and is
 measured once its flushes and compactions have ended. DuckDB's table is sorted by the key. With --dir, the tables are
 kept for the next run of the queries. Exits with 1 if a result differs from DuckDB's.
+
+The floor is the same query without any RPC: the client remembers the table, and the rows that each scan returned.
 """
 from __future__ import annotations
 
@@ -21,8 +23,9 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import duckdb
@@ -32,6 +35,9 @@ from bench.cluster.tpch import Run, wait_until_at_rest
 from bench.shared.real_kudu import process_cpu_seconds, programs
 from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
+from kudu_storage.client.scan_source import TableSource
+from kudu_storage.query.connection import Database
+from kudu_storage.query.lost_effects import run_alone
 
 HOSTS, TABLETS = 100, 4
 FRAME_ROWS = 100_000
@@ -65,6 +71,20 @@ def rows_query(first: int, end: int) -> str:
 def on_duckdb(connection: duckdb.DuckDBPyConnection, row_count: int) -> Run:
     connection.execute(f"CREATE TABLE IF NOT EXISTS m AS {rows_query(0, row_count)} ORDER BY host, time; CHECKPOINT")
     return lambda text: connection.sql(text).fetchall()
+
+
+def without_rpcs(client: kudu.Client) -> Run:
+    source, blocks = TableSource(client.table("m")), {}
+    scan = source._scan
+
+    def remembered(*arguments: Any) -> Iterator[Any]:
+        if (key := repr(arguments[:-1])) not in blocks:     # The last one is the snapshot.
+            blocks[key] = list(scan(*arguments))
+        yield from blocks[key]
+
+    source._scan = remembered
+    database, catalog = Database(), SimpleNamespace(names=lambda: ["m"], open=lambda _: source)
+    return lambda text: run_alone(database, catalog, text, None, None, False).fetchall()
 
 
 class Side:
@@ -159,9 +179,11 @@ def main() -> int:
             sides[engine] = Side(cluster, running.enter_context(cluster.connect()), options.rows)
         if "queries" in options.only:
             runs: dict[str, Run] = {engine: side.run for engine, side in sides.items()}
+            if "ours" in sides:
+                runs["floor"] = without_rpcs(sides["ours"].client)
             runs[DUCKDB] = on_duckdb(running.enter_context(duckdb.connect(directory / "m.duckdb")), options.rows)
             rounds, different = measure_queries(runs, queries(options.rows), options.rounds)
-            for engine in sides:
+            for engine in list(runs)[:-1]:
                 print_rounds(f"{options.rows:,} rows", {engine: rounds[engine], DUCKDB: rounds[DUCKDB]})
             print(f"results that differ from DuckDB's: {', '.join(different) or 'none'}")
         if "calls" in options.only:

@@ -7,13 +7,14 @@ All tables have three replicas, and all servers their default flags.
     load         `kudu perf loadgen` into four tablets
     row          single synchronous rows into one tablet, from this package's client
     scan         `kudu perf table_scan` of a table that loadgen has just filled
+    java-scan    a scan of such a table by one thread of a Java client that has warmed up
     gap          the longest wait of a Java writer whose leader is killed (SIGKILL)
     synced-load  load, with --log_force_fsync_all on both sides
     synced-row   row, with the same
 
 A figure is the median of the rounds, with the least and the greatest; a ratio is taken within each round. "CPU" is that
 of the three tablet servers together. "Loop" is the CPU time of our servers' main threads for each operation in a
-replica's log. Needs the real Kudu (`.ci/fetch-kudu`), and Java for `gap`.
+replica's log. Needs the real Kudu (`.ci/fetch-kudu`), and Java for `java-scan` and `gap`.
 """
 from __future__ import annotations
 
@@ -40,6 +41,7 @@ TABLETS = 4
 SINGLE_ROWS = 1000
 SCANS = 3               # in a round
 WARM_UP_ROWS = 200
+WARM_UP_SCANS = 20
 CALL_SECONDS = 30.0
 
 Figures = dict[str, float]
@@ -92,6 +94,12 @@ class Side:
             sums = {sum(self.last_index(server, tablet) for tablet in tablet_ids) for server in self.cluster.tservers}
             return sums.pop() if len(sums) == 1 else None
         return oracle.wait_for("the followers to catch up", agreed)
+
+    def java(self, source: str, table: kudu.Table) -> subprocess.Popen[str]:
+        class_path = os.pathsep.join(map(str, self.cluster.binaries.java_dir.glob("*.jar")))
+        return subprocess.Popen(
+            ["java", "-cp", class_path, Path(__file__).with_name(source), self.cluster.master_address, table.name],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def cpu_seconds(self) -> float:
         return sum(process_cpu_seconds(server.pid) for server in self.cluster.tservers)
@@ -175,12 +183,32 @@ def scanning(side: Side) -> Iterator[Round]:
 
 
 @contextlib.contextmanager
+def scanning_with_java(side: Side) -> Iterator[Round]:
+    with side.table(TABLETS) as table, side.java("TserverScanner.java", table) as scanner:
+        rows, _ = side.fill(table)
+        side.cluster.checksums()
+
+        def scan_seconds() -> float:
+            print(file=scanner.stdin, flush=True)
+            if not (line := scanner.stdout.readline()).startswith(f"{rows} "):
+                raise AssertionError(f"{rows} rows were written:\n{line or scanner.stderr.read()}")
+            return float(line.split()[1])
+
+        def measure() -> Figures:
+            cpu, client_cpu = side.cpu_seconds(), process_cpu_seconds(scanner.pid)
+            seconds = statistics.mean(scan_seconds() for _ in range(SCANS))
+            return {"million rows a second": rows / seconds / 1e6, "CPU, ms": (side.cpu_seconds() - cpu) / SCANS * 1000,
+                    "the client's CPU, ms": (process_cpu_seconds(scanner.pid) - client_cpu) / SCANS * 1000}
+
+        for _ in range(WARM_UP_SCANS):
+            scan_seconds()
+        yield measure
+
+
+@contextlib.contextmanager
 def killing(side: Side) -> Iterator[Round]:
     cluster = side.cluster
-    java = ["java", "-cp", os.pathsep.join(map(str, cluster.binaries.java_dir.glob("*.jar"))),
-            Path(__file__).with_name("TserverWriter.java"), cluster.master_address]
-    with side.table(1) as table, subprocess.Popen([*java, table.name], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                                  stderr=subprocess.PIPE, text=True) as writer:
+    with side.table(1) as table, side.java("TserverWriter.java", table) as writer:
         [tablet] = cluster.tablet_ids(table.name)
 
         def waits(count: int) -> list[float]:
@@ -204,8 +232,8 @@ def killing(side: Side) -> Iterator[Round]:
 
 
 SYNCED = ("--log_force_fsync_all",)
-PARTS = {"load": (loading, ()), "row": (single_rows, ()), "scan": (scanning, ()), "gap": (killing, ()),
-         "synced-load": (loading, SYNCED), "synced-row": (single_rows, SYNCED)}
+PARTS = {"load": (loading, ()), "row": (single_rows, ()), "scan": (scanning, ()), "java-scan": (scanning_with_java, ()),
+         "gap": (killing, ()), "synced-load": (loading, SYNCED), "synced-row": (single_rows, SYNCED)}
 
 
 def compare(name: str, options: argparse.Namespace) -> None:

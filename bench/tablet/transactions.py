@@ -4,6 +4,8 @@
 
 Both tables begin with 100,000 flushed rows of an int64 key, an int64 and a short string. Each row is one call, on both
 sides. "fsync" stands against synchronous=FULL, and "os" against NORMAL, which syncs only at checkpoints.
+
+The floor decides, logs and applies the same inserts, without the transaction's objects, checks and pause of writers.
 """
 from __future__ import annotations
 
@@ -22,11 +24,13 @@ import pyarrow
 import kudu_storage.client as kudu
 from bench.shared.rounds import Figures, print_rounds
 from kudu_storage import Tablet
+from kudu_storage.schema.row_codec import RowOp
 
 TABLE_ROWS = 100_000
 ROWS = 10
 SYNCHRONOUS = {"fsync": "full", "os": "normal"}
-CASES = {"insert": "insert ascending keys", "upsert": "upsert random keys", "change": "read and update random keys"}
+CASES = {"insert": "insert ascending keys", "floor": "... their floor", "upsert": "upsert random keys",
+         "change": "read and update random keys"}
 
 
 class Ours:
@@ -37,6 +41,13 @@ class Ours:
         with self.tablet.transaction() as t:
             for key in keys:
                 t.insert((key, 0, "a new row"))
+
+    def floor(self, keys: list[int]) -> None:
+        leader, kind = self.tablet._leader, int(RowOp.INSERT)
+        batch, stage = leader.new_batch(), leader.resolver.begin(None).stage
+        for key in keys:
+            stage(batch, kind, (key, 0, "a new row"), None)
+        leader.wait(leader.append(batch))
 
     def upsert(self, keys: list[int]) -> None:
         with self.tablet.transaction() as t:
@@ -59,6 +70,8 @@ class Sqlite:
         with self.database as t:
             for key in keys:
                 t.execute("insert into t values (?, ?, ?)", (key, 0, "a new row"))
+
+    floor = insert
 
     def upsert(self, keys: list[int]) -> None:
         with self.database as t:
@@ -99,8 +112,8 @@ def compare(directory: Path, durability: str, round_count: int, seconds: float) 
         sides = {"ours": Ours(ours), "sqlite3": Sqlite(database)}
         rounds: dict[str, list[Figures]] = {name: [{} for _ in range(round_count)] for name in sides}
         for number, case, name in itertools.product(range(round_count), CASES, sides):
-            rounds[name][number][CASES[case]] = rate(getattr(sides[name], case),
-                                                     ascending if case == "insert" else samples.__next__, seconds)
+            next_keys = ascending if case in ("insert", "floor") else samples.__next__
+            rounds[name][number][CASES[case]] = rate(getattr(sides[name], case), next_keys, seconds)
         return rounds
 
 

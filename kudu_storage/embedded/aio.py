@@ -162,7 +162,8 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         timeout_s = seconds(timeout)
         reading = self._threads.get().read(lambda: self.blocking.get_many(keys, at=at, timeout=timeout_s))
         try:
-            return await asyncio.wait_for(reading, timeout_s)
+            async with asyncio.timeout(timeout_s):
+                return await reading
         except WaitTimeout:
             raise
         except TimeoutError:

@@ -3,7 +3,7 @@
 A torn tail is truncated exactly after the last intact entry. Corruption before valid entries is an error that gives the
 offset (W3). Bytes that were being written at a crash can be lost sector by sector, in any order. So an entry that lacks
 an entire sector is torn, whatever follows it. Such a sector reads as zeros, because space is preallocated and never
-overwritten.
+overwritten. A disk that has zeroed a synced sector leaves the same bytes, so such a truncation is logged as a warning.
 
 The recovered tail, metadata and directory are synced before the caller learns where the log ends (W8). After truncating
 its tail, the last segment is closed with a footer, so the writer always starts a new segment. Nothing is changed until
@@ -159,6 +159,7 @@ class Scanned:
     segment: Segment
     tally: EntryTally
     end_offset: int
+    is_lossy: bool      # What looks like an entry follows the end.
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,6 +226,8 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
     for segment in found.empty:
         disk.unlink(segment.path)
     for scanned in found.unclosed:
+        if scanned.is_lossy:
+            _warn_of_loss(scanned)
         _seal(scanned, disk)
     for segment in found.segments:
         if segment.closed:
@@ -246,6 +249,15 @@ def _settle(directory: str, found: Found, disk: Disk) -> Recovered:
                      sum(s.segment.file_size - s.end_offset for s in found.unclosed), timestamp,
                      _schema_of(newest) if newest else None, not (found.unclosed or found.empty),
                      writers[-1] if writers else None, len(set(writers) - {None}))
+
+
+def _warn_of_loss(scanned: Scanned) -> None:
+    from kudu_storage.background.deferred_logging import DEFERRED, get_logger  # A log starts faster without logging.
+
+    get_logger(__name__).warning(
+        "%s: truncating the log at an incomplete entry at offset %d, although entries seem to follow it; if the "
+        "machine has not crashed, the disk may have lost acknowledged entries", scanned.segment.path,
+        scanned.end_offset, extra=DEFERRED)
 
 
 def facts_of(segment: Segment) -> SegmentFacts:
@@ -299,7 +311,7 @@ def _scan(segment: Segment, *, is_last: bool) -> Scanned:
         problem = end.problems[0]
         raise CorruptionError(problem.detail, path=segment.path, segment=segment.sequence, offset=problem.offset,
                               advice=problem.advice)
-    return Scanned(segment, tally, end.offset)
+    return Scanned(segment, tally, end.offset, end.lossy)
 
 
 def _is_torn(segment: Segment, offset: int) -> bool:

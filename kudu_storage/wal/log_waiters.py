@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import threading
 
@@ -98,7 +99,8 @@ class LoopWaiters(Waiters):
             return binding
         binding = _Binding(loop, self._binding)
         try:
-            loop.add_reader(binding.fd, self._ready, binding)
+            # Otherwise the reader would keep the context variables of the first task that has waited.
+            contextvars.Context().run(loop.add_reader, binding.fd, self._ready, binding)
         except BaseException:           # a loop that watches no descriptors
             binding.close()
             raise
@@ -165,7 +167,8 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
             signalled: asyncio.Future[None] = loop.create_future()
             loop.add_reader(fd, _notify, signalled)
             try:
-                await asyncio.wait_for(signalled, timeout)
+                async with asyncio.timeout(timeout):
+                    await signalled
             except TimeoutError:
                 return False
             finally:

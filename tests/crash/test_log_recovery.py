@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
+from support.waiting import wait_until
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -81,7 +82,7 @@ def test_a_few_zeros_before_good_entries_are_corruption(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", [1, 2, 5])
-def test_an_entry_that_lacks_a_sector_is_torn_whatever_follows(lost: int, tmp_path: Path) -> None:
+def test_an_entry_that_lacks_a_sector_is_torn_whatever_follows(lost: int, tmp_path: Path, caplog) -> None:
     segment = killed(tmp_path, [[b"kept" * 300], [os.urandom(4000)], [b"later" * 100]])
     first = offsets(segment)[1]
     change(segment, (first // 512 + lost) * 512, bytes(512))
@@ -89,6 +90,7 @@ def test_an_entry_that_lacks_a_sector_is_torn_whatever_follows(lost: int, tmp_pa
         assert contents(log) == [b"kept" * 300]
         log.append(b"goes on").wait()
     assert verify(segment.parent).problems == ()
+    wait_until(lambda: f"incomplete entry at offset {first}, although entries seem to follow" in caplog.text)
 
 
 def test_a_torn_entry_whose_payload_looks_like_an_entry_is_not_corruption(tmp_path: Path) -> None:

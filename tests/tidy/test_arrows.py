@@ -69,6 +69,7 @@ NATIVE_IN = {
         "base.follow_ups": "work that a callback of the loop leaves for its own end",
         "base.loop_time": "the loop's clock without a call of Python",
         "base.timer_wheel": "the deadlines of proposals",
+        "encoding.fields": "fields that Kudu's messages do not declare",
         "messages.consensus_fields": "fields of requests between replicas",
         "messages.consensus_ops": "operations in these requests, as slices",
         "wal.entries": "entries that the state machine is given",
@@ -82,6 +83,7 @@ NATIVE_IN = {
         "base.follow_ups": "work that a callback of the loop leaves for its own end",
         "base.heap": "the allocators of a server's own process",
         "base.loop_time": "the loop's clock without a call of Python",
+        "encoding.fields": "the chunks of a tablet copy, which are sent without being copied",
         "wal.batch": "the buffers that logs keep, for the memory page",
     },
 }

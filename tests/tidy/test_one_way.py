@@ -10,6 +10,8 @@ from tidy.sources import SOURCES, name_of
 JOBS = {
     "await blocking work: background/blocking.py": (
         r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
+    "limit a wait: asyncio.timeout(), because wait_for() loses cancellations in Python 3.11": (
+        r"(?<!`)asyncio\.wait_for\(", set()),
     "run hooks at a fork: process/forks.py": (r"register_at_fork\(", {
         "process/forks.py",
         "process/parent_sockets.py",            # It also acts before a fork.

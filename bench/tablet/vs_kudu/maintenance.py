@@ -159,8 +159,7 @@ def each_rowset(work: Callable[[Tablet, int], object]) -> Callable[[Tablet], obj
 
 FLUSH_ROWS = Step("flush of a MemRowSet", "FlushMRSOp", FLUSH, lambda tablet: tablet.maintenance.flush_memory())
 FLUSH_DELTAS = Step(f"flush of four DeltaMemStores, {FEW:,} changes", "FlushDeltaMemStoresOp",
-                    only("flush_deltamemstores"),
-                    each_rowset(lambda tablet, rowset: tablet.maintenance.flush_deltas(rowset)), PIECES)
+                    only("flush_deltamemstores"), Tablet.flush, PIECES)     # Ours flushes them together.
 MINOR = Step("minor compaction of two REDO files a rowset", "MinorDeltaCompactionOp", only("minor_delta_compaction"),
              each_rowset(lambda tablet, rowset: tablet.maintenance.compact_redos(rowset)), PIECES)
 # Kudu does not know what the deltas of a tablet just opened weigh; those that it compacted itself it knows.

@@ -163,7 +163,7 @@ cdef bint column_is_utf8(const ColumnBuffers* column, int64_t row_count) noexcep
     """The column's bytes as a whole, and no cell that starts inside a character."""
     cdef int64_t row
     cdef size_t end = <size_t> column.offsets[row_count]
-    if column.is_ascii or is_ascii(column.data, end):
+    if is_ascii(column.data, end):
         return True
     if not is_utf8(column.data, end):
         return False

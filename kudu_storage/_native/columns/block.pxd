@@ -23,7 +23,6 @@ cdef struct ColumnBuffers:
     uint8_t* data              # binary kinds
     size_t data_bytes          # used
     size_t data_capacity
-    bint is_ascii              # `data` is known to be ASCII, so its readers need not check that it is UTF-8
 
 cdef struct BlockBuffers:
     int64_t references         # changed atomically

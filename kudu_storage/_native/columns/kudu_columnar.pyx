@@ -18,13 +18,12 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_init_unset, block_new, block_release,
-    block_reserve_bytes,
+    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_unset,
+    block_new, block_release,
 )
 from kudu_storage._native.columns.kudu_buffer cimport (
     WIRE_BYTES_MAX, WireBuffer, WireColumn, WireColumns, cell_is_null, data_bytes_of,
 )
-from kudu_storage._native.encoding.utf8 cimport is_ascii
 
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 
@@ -32,7 +31,6 @@ cdef enum:
     HINT_BYTES_MAX = 8 << 20        # memory taken before rows are there; --scanner_max_batch_size_bytes
     ROW_COUNT_MAX = 0x7FFFFFFE
     OFFSET_BYTES = 4
-    TEXT_PIECE_BYTES = 16 << 10
     SHARED_BYTES_MIN = 16 << 10     # less is copied, which costs less than another buffer to send
     WITH_GIL_BYTES_MAX = 64 << 10   # getting the GIL back can take far longer than copying this much
 
@@ -421,22 +419,7 @@ cdef Fault take_binary(ColumnBuffers* target, const uint8_t* data, int64_t count
                 return FAULT_NULL_BYTES
         if offsets[count] != varlen_bytes:
             return FAULT_OFFSET
-    if block_reserve_bytes(target, varlen_bytes):
-        return FAULT_MEMORY
-    target.is_ascii, target.data_bytes = copy_text(target.data, varlen, varlen_bytes), varlen_bytes
-    return FAULT_NONE
-
-
-cdef bint copy_text(uint8_t* out, const uint8_t* data, size_t size) noexcept nogil:
-    """Copy bytes, and return whether all are ASCII. Each piece is checked while it is still in the CPU's cache."""
-    cdef size_t at = 0, count
-    cdef bint all_ascii = True
-    while at < size:
-        count = min(size - at, <size_t> TEXT_PIECE_BYTES)
-        memcpy(out + at, data + at, count)
-        all_ascii = all_ascii and is_ascii(data + at, count)
-        at += count
-    return all_ascii
+    return FAULT_NONE if not varlen_bytes or block_append_bytes(target, varlen, varlen_bytes) == 0 else FAULT_MEMORY
 
 
 cdef bytes sizes_differ(object column, int64_t rows, int64_t data, int64_t varlen, int64_t bitmap):

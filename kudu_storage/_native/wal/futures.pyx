@@ -89,7 +89,7 @@ cdef class FutureQueue:
     def take_settled(self):
         """Remove and return the futures of the settled tokens at the front, and arm the writer for the next token."""
         cdef Py_ssize_t count = 0
-        while count < len(self.futures) and (<TokenFuture?> self.futures[count]).token._arm() != TOKEN_PENDING:
+        while count < len(self.futures) and (<TokenFuture?> self.futures[count]).token._state(arms=True) != TOKEN_PENDING:
             count += 1
         settled = self.futures[:count]
         del self.futures[:count]
@@ -118,7 +118,7 @@ cdef class Waiters:
     cdef TokenFuture enqueue(self, FutureQueue queue, TokenFuture future):
         # Arm the writer even if the queue has futures. It should be armed for the first of them already (F1),
         # but a KeyboardInterrupt may have interrupted the callback that arms it.
-        if future.token._arm() != TOKEN_PENDING:
+        if future.token._state(arms=True) != TOKEN_PENDING:
             return None
         queue.futures.append(future)
         queue.has_new_futures = True

@@ -20,8 +20,7 @@ cdef class Append:
     cdef Append _numbered(self)
     cdef int _take_ids(self) except -1
     cdef str _name(self)
-    cdef int _state(self) except -1
-    cdef int _arm(self) except -1
+    cdef int _state(self, bint arms=*) except -1
     cdef bint _outcome(self, int state) except -1
     cdef bint _settle(self, int state) except -1
 

@@ -33,9 +33,13 @@ class Append:
     def done(self) -> bool:
         """Whether the entries are as durable as the log's `durability` requires. Raises if the append failed."""
     def wait(self, timeout: float | None = None) -> Append:
-        """Block until the entries are acknowledged, and return this token. Raises `WaitTimeout` after `timeout`
-        seconds."""
-    def __await__(self) -> Generator[Any, None, Append]: ...
+        """Block until the entries are acknowledged, and return this token.
+
+        Raises `WaitTimeout` after `timeout` seconds. If no other thread is writing, this one writes and syncs the
+        entries itself, and neither the timeout nor a signal ends that. `await` never blocks on the disk.
+        """
+    def __await__(self) -> Generator[Any, None, Append]:
+        """A token is no future, so `asyncio.wait()` needs `asyncio.ensure_future(token)`."""
 
 def seconds_of(timeout: float | None) -> float | None: ...
 

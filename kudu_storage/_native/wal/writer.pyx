@@ -5,7 +5,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_CheckExact, PyBytes_FromSt
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from cpython.ref cimport PyObject
-from libc.errno cimport EDQUOT, ENOMEM, ENOSPC
+from libc.errno cimport EDQUOT, EMFILE, ENFILE, ENOMEM, ENOSPC
 from libc.stddef cimport size_t
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
@@ -41,6 +41,8 @@ from kudu_storage._native.base.posix cimport (
 )
 from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
 
+import sys
+
 from kudu_storage._native.encoding import codec as _codec
 from kudu_storage._native.encoding import lz4 as _lz4
 from kudu_storage._native.wal.batch import kept_bytes
@@ -57,6 +59,7 @@ cdef extern from "Python.h":
 
 cdef enum:
     WAIT_SLICE_US = 100000          # how long a wait may hold up Ctrl-C
+    AWAIT_POLL_MS = 2
     FOREVER_S = 1000000000          # timeouts above it are none
     IDS_BYTES_MAX = 20              # by which an entry of a shared log can grow when it gets its ids
     SHORT_BYTES_MAX = 16 << 10      # is copied to the kernel before another thread would be awake
@@ -108,7 +111,7 @@ cdef class Append:
         """Until acknowledged. Returns self.
 
         Args:
-            timeout: seconds; None: for ever.
+            timeout: Seconds, or None for no limit. It does not end a write or sync that this thread has begun.
         Raises:
             WaitTimeout: it may still be acknowledged later. NoSpace, OutOfMemory: it is not in the log. LogPoisoned:
             unknown.
@@ -125,14 +128,22 @@ cdef class Append:
 
     def __await__(self):
         while not self._outcome(self._state()):
-            if self.writer.waiters is None:
-                self.writer.waiter_factory(self.writer)         # calls set_async
-            future = self.writer.waiters.future_of(self)
-            if future is not None:
-                yield future
+            try:
+                if self.writer.waiters is None:
+                    self.writer.waiter_factory(self.writer)         # calls set_async
+                future = self.writer.waiters.future_of(self)
+            except OSError as error:
+                if error.errno not in (EMFILE, ENFILE):
+                    raise
+                # The entries are queued, so an error would mislead the caller. Without an eventfd, the task polls.
+                yield from sys.modules["asyncio"].sleep(AWAIT_POLL_MS / 1000.0).__await__()
+            else:
+                if future is not None:
+                    yield future
         return self
 
-    cdef int _state(self) except -1:
+    cdef int _state(self, bint arms=False) except -1:
+        """With `arms`, the writer of a pending token signals the eventfd when the next group ends."""
         cdef TokenState state
         if self.writer is None:
             raise _no_token()
@@ -140,17 +151,7 @@ cdef class Append:
             return TOKEN_CLOSED
         pthread_mutex_lock(&self.writer.core.mutex)
         state = core_token_state(self.writer.core, self.epoch, self.serial, 0)
-        pthread_mutex_unlock(&self.writer.core.mutex)
-        return state
-
-    cdef int _arm(self) except -1:
-        """Like _state(). If the token is pending, its writer signals the eventfd when the next group ends."""
-        cdef TokenState state
-        if self.writer is None or self.writer.is_foreign():
-            return self._state()
-        pthread_mutex_lock(&self.writer.core.mutex)
-        state = core_token_state(self.writer.core, self.epoch, self.serial, 0)
-        if state == TOKEN_PENDING:
+        if arms and state == TOKEN_PENDING:
             self.writer.core.async_waiters = 1
         pthread_mutex_unlock(&self.writer.core.mutex)
         return state
@@ -706,7 +707,7 @@ cdef class LogWriter:
 
     def arm(self, Append token not None):
         """Ask for one word on the eventfd when a group ends; True: no need to wait, the token is settled."""
-        return token._settle(token._arm())
+        return token._settle(token._state(arms=True))
 
     def hurry(self):
         """A caller waits: let the pool write now."""

@@ -2,12 +2,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import gc
 import sys
 import weakref
 
 import pytest
 import uvloop
+from support.files.descriptors import spare_descriptors
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -107,3 +109,54 @@ def test_tasks_that_append_again_need_no_other_event(run):
         assert log.durable.index == 160
 
     run(main)
+
+
+def test_a_token_is_awaited_without_a_free_descriptor(run):
+    async def main(log, disk):
+        disk.release()
+        log.append(b"opens the segment").wait()
+        disk.hold("write")
+        asyncio.get_running_loop().call_soon(disk.release)
+        with spare_descriptors(0):
+            assert (await log.append(b"x")).last.index == 2
+
+    run(main)
+
+
+def test_the_log_keeps_no_context_of_a_finished_task(run):
+    variable = contextvars.ContextVar("request")
+
+    async def handle(log):
+        variable.set(request := set())
+        await log.append(b"x")
+        return weakref.ref(request)
+
+    async def main(log, disk):
+        handling = asyncio.create_task(handle(log))
+        await asyncio.sleep(0)
+        disk.release()
+        return await handling
+
+    request = run(main)
+    gc.collect()
+    assert request() is None
+
+
+@pytest.mark.parametrize("turns", range(4))
+def test_a_cancellation_is_not_lost_when_the_queue_gets_room(tmp_path, turns):
+    async def main(log, disk):
+        first = log.append(bytes(60_000))
+        waiting = asyncio.create_task(log.aappend(bytes(60_000)))
+        await asyncio.sleep(0)
+        disk.release()
+        first.wait()
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        was_pending = waiting.cancel()
+        await asyncio.wait([waiting])
+        assert waiting.cancelled() == was_pending
+
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk, queue_size="64KiB") as log:
+        disk.hold("write")
+        asyncio.run(main(log, disk))
