@@ -101,7 +101,7 @@ class DescendingScan:
         size_bytes = 0
         if plan.holdings is not None:
             plan.holdings.clear()
-            plan.holdings[self] = window
+            plan.holdings[id(self)] = window
         for block in plan.scan(ordered=True, batch_rows=self._batch_rows):
             if len(block):
                 window.append(block)

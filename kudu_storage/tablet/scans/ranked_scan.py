@@ -99,7 +99,7 @@ class RankedScan:
                           else bounded.scan(ordered=True, batch_rows=_REPLAN_ROWS if is_filling else None)):
                 found = best.add(block) if len(block) else PULSE
                 if plan.holdings is not None:
-                    plan.holdings[self] = (best.held_rows,)
+                    plan.holdings[id(self)] = (best.held_rows,)
                 if len(found) or plan.pulses:
                     yield found
                 if not len(block) or not is_bounded:

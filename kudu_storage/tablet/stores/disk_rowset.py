@@ -48,7 +48,8 @@ _BATCH_BYTES = MIB
 _MIN_KEY, _MAX_KEY = "min_key", "max_key"
 # Stands for a batch of which no row was left, in scans whose caller has a time budget.
 PULSE = ColumnBlock.from_tuples(Schema(()), ())
-# What each store of a scan holds between two batches, so that its memory can be measured.
+# What each store of a scan holds between two batches, so that its memory can be measured. No key may refer to the dict:
+# such a cycle would keep rowsets, and the space of their deleted blocks, until the garbage collector runs.
 Holdings: TypeAlias = dict[object, Sequence[ColumnBlock | DeltaRun | RowSetReader | None]]
 
 

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import random
+import weakref
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,11 @@ from support.tablet.scanned_table import ROWS, every_type, fill, key_of, record,
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.table.rankings import Ranking, SortColumn
 from kudu_storage.tablet.scans import descending_scan
+from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.ranked_scan import RankedScan
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.scanner import Scanner
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}
@@ -112,3 +117,15 @@ def test_a_diff_scan_and_a_change_of_direction_are_refused(filled: tuple[Tablet,
         position = tablet.scanner().ordered(descending=descending).position
         with pytest.raises(InvalidArgument, match="keep the direction"):
             tablet.scanner().resume(position).ordered(descending=not descending).open()
+
+
+@pytest.mark.parametrize("is_ranked", [False, True])
+def test_an_abandoned_scan_frees_its_stores_without_the_garbage_collector(filled, is_ranked) -> None:
+    rows = filled[0]._rows
+    snapshot, view = rows.read_point(rows.latest)
+    plan = ScanPlan(view.rowsets, view.memrowsets, view.schema, snapshot, pulses=True, holdings={})
+    scan = RankedScan(plan, [Ranking((SortColumn("c_int8"),), 3)]) if is_ranked else DescendingScan(plan)
+    assert any(plan.holdings for _ in scan.blocks())
+    reference = weakref.ref(scan)
+    del scan
+    assert reference() is None
