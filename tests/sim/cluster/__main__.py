@@ -8,10 +8,11 @@ from pathlib import Path
 
 import click
 
-from sim.cluster import bug_hunt, line_coverage, mutants, registry, situations, speed
+from sim.cluster import bug_hunt, features, line_coverage, mutants, registry, situations, speed
 from sim.cluster.generator import draw_plan
 from sim.cluster.known_bugs import BUGS
 from sim.cluster.plan import Plan
+from sim.cluster.progress import Progress, current_commit
 from sim.cluster.runner import Result, Runner
 from sim.cluster.search import Totals, search
 from sim.cluster.shrinker import RUNS_MAX, shrink
@@ -22,7 +23,6 @@ _only = click.option("--only", multiple=True, type=click.Choice(sorted(registry.
                      help="Draw only this workload, or only this fault. It may be given several times.")
 _bug = click.option("--bug", metavar="NAME", help="Put this known bug or mutant into the product.")
 _first = click.option("--first", default=0, help="The first seed.")
-_encrypted = click.option("--encrypted", is_flag=True, help="Run the servers of a seed with encryption at rest.")
 _verbose = click.option("--verbose", "-v", is_flag=True, help="Print routine log lines too.")
 
 
@@ -37,24 +37,37 @@ def main() -> None:
 @click.option("--seconds", type=float, help="Begin no further seed after this much real time.")
 @click.option("--jobs", default=1, help="How many seeds to run at a time.")
 @click.option("--coverage", is_flag=True, help="Report which lines and branches of the product the seeds reach.")
+@click.option("--progress", "progress_path", type=click.Path(dir_okay=False, path_type=Path),
+              help="Record each seed in this file, and skip those that it has. Exit with 0 only once all have passed.")
 @_only
-@_encrypted
-def search_command(first: int, seeds: int, seconds: float | None, jobs: int, coverage: bool, encrypted: bool,
+def search_command(first: int, seeds: int, seconds: float | None, jobs: int, coverage: bool, progress_path: Path | None,
                    only: tuple[str, ...]) -> None:
     """Run seeds, and list those that fail by the kind of violation."""
-    totals = Totals()
-    plans = (draw_plan(seed, only, encrypted=encrypted) for seed in range(first, first + seeds))
+    totals, wanted, progress = Totals(), range(first, first + seeds), None
+    if progress_path is not None:
+        if only or coverage or (commit := current_commit()) is None:
+            raise click.UsageError("--progress needs a checkout without changes, and neither --only nor --coverage")
+        progress = Progress(progress_path, commit)
+    plans = (draw_plan(seed, only) for seed in (progress.remaining(wanted) if progress else wanted))
     for result in search(plans, jobs=jobs, seconds=seconds, measures_coverage=coverage):
         totals.add(result)
+        if progress:
+            progress.add(result.plan.seed, result.kind, result.counts)
         if result.kind:
             click.echo(f"seed {result.plan.seed}: {result.kind}")
     if coverage:
         click.echo("\n".join(line_coverage.report(totals.arcs)))
     click.echo("\n".join(totals.lines()))
-    missing = situations.missing(totals.counts) if totals.seed_count >= situations.SEEDS_MIN and not only else []
+    counts, seed_count, has_passed = totals.counts, totals.seed_count, not totals.failing_seeds
+    if progress:
+        click.echo("\n".join(progress.lines(wanted)))
+        counts, has_passed = progress.counts(wanted), progress.has_passed(wanted)
+        seed_count = seeds - len(progress.remaining(wanted))
+    is_long = seed_count >= situations.SEEDS_MIN and not only
+    missing = [*situations.missing(counts), *features.missing(counts)] if is_long else []
     for name in missing:
         click.echo(f"NEVER HAPPENED: {name}")
-    sys.exit(bool(totals.failing_seeds or missing))
+    sys.exit(bool(missing) or not has_passed)
 
 
 @main.command("replay")
@@ -63,12 +76,10 @@ def search_command(first: int, seeds: int, seconds: float | None, jobs: int, cov
 @_bug
 @_only
 @_verbose
-@_encrypted
-def replay_command(source: str, keep: Path | None, bug: str | None, only: tuple[str, ...], verbose: bool,
-                   encrypted: bool) -> None:
+def replay_command(source: str, keep: Path | None, bug: str | None, only: tuple[str, ...], verbose: bool) -> None:
     """Run one seed or plan, and print its timeline."""
     with bug_hunt.runner_with([bug] if bug else []) as runner:
-        _report(runner.run(_plan_of(source, only, encrypted), keep), verbose)
+        _report(runner.run(_plan_of(source, only), keep), verbose)
 
 
 @main.command("shrink")
@@ -77,12 +88,10 @@ def replay_command(source: str, keep: Path | None, bug: str | None, only: tuple[
 @click.option("--runs", default=RUNS_MAX, help="The most plans to try.")
 @_only
 @_verbose
-@_encrypted
-def shrink_command(source: str, out: Path, runs: int, only: tuple[str, ...], verbose: bool,
-                   encrypted: bool) -> None:
+def shrink_command(source: str, out: Path, runs: int, only: tuple[str, ...], verbose: bool) -> None:
     """Remove steps from a failing seed or plan, and print the timeline of what is left."""
     with Runner() as runner:
-        result = runner.run(_plan_of(source, only, encrypted))
+        result = runner.run(_plan_of(source, only))
         if result.violation:
             result = shrink(result, runner.run, runs)
             out.write_text(result.plan.to_json(indent=1))
@@ -151,9 +160,9 @@ def _warn(result: Result) -> None:
     click.echo(f"seed {result.plan.seed} fails without any deliberate bug: {result.kind}", err=True)
 
 
-def _plan_of(source: str, only: tuple[str, ...], encrypted: bool) -> Plan:
+def _plan_of(source: str, only: tuple[str, ...]) -> Plan:
     if source.isdigit():
-        return draw_plan(int(source), only, encrypted=encrypted)
+        return draw_plan(int(source), only)
     return Plan.from_json(Path(source).read_text())
 
 

@@ -3,10 +3,12 @@ from __future__ import annotations
 
 import math
 import random
+import shutil
 import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import NamedTuple
 
 from sim.cluster.plan import Settings
@@ -62,7 +64,8 @@ class Server:
                  **self.flags}
         arguments = [self.kind, "run", *self.directory_flags(), f"--rpc_advertised_addresses={self.address}",
                      f"--rpc_bind_addresses=0.0.0.0:{self.port}",
-                     *(f"--{name}={value}" for name, value in flags.items())]
+                     *(f"--{name}={value}".replace("SHARED", str(self._cluster.shared))
+                       for name, value in flags.items())]
         with self._starting:
             self.process = self._cluster.launcher.start(self.host, arguments)
             self.should_run = True
@@ -125,11 +128,15 @@ class Cluster:
     """Attributes:
         masters, tservers: The current members. Operators add to these lists and remove from them.
         exits_left: How often servers may still exit by themselves. Each start costs CPU time.
+        shared: A directory that all hosts have mounted.
     """
 
     def __init__(self, world: World, launcher: Launcher, settings: Settings, fail: Callable[[str], None]) -> None:
         self.world, self.launcher, self.settings, self.fail = world, launcher, settings, fail
         self.exits_left = math.inf
+        self.archive_disk = world.own_host.add_disk("archive")
+        self.shared = self.archive_disk.path.parent
+        shutil.copyfile(Path(__file__).with_name("policy.toml"), self.shared / "policy.toml")
         self._counts = dict.fromkeys(_PORTS, 0)
         self.masters = [self.new_server("master") for _ in range(settings.master_count)]
         self.tservers = [self.new_server("tserver") for _ in range(settings.tserver_count)]

@@ -7,15 +7,18 @@ from dataclasses import replace
 
 from sim.cluster import registry
 from sim.cluster.plan import Plan, Step
-from sim.cluster.settings import draw_dense_settings, draw_settings
+from sim.cluster.settings import draw_dense_settings, draw_settings, without_help
 
 _DENSE_SHARE = 0.6
 _MACHINES_SHARE = 0.25
+_MESSAGES_SHARE = 0.3
+_UNAIDED_SHARE = 0.25
 _CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
 _ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late")     # Their state outlives log GC.
+_WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses", "expire_ranges", "restrict_users")
 
 
-def draw_plan(seed: int, only: Collection[str] = (), *, encrypted: bool = False) -> Plan:
+def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
     """only: if it names workloads, no others are drawn; likewise for faults."""
     rng = random.Random(seed)
     settings = draw_settings(rng)
@@ -26,12 +29,16 @@ def draw_plan(seed: int, only: Collection[str] = (), *, encrypted: bool = False)
     else:
         duration_s = settings.heartbeat_s * rng.choice((30, 60, 120))
         steps = draw_steps(rng, duration_s, only)
+    if not only and rng.random() < _MESSAGES_SHARE:
+        steps = (Step(0, "disturb_messages", rng.getrandbits(32)), *steps)
+    if not only and rng.random() < _UNAIDED_SHARE:
+        settings, steps = without_help(rng, settings), (*steps, *_unaided_steps(rng, settings.heartbeat_s))
     for step in steps:
-        settings = replace(settings, **registry.ACTIONS[step.action].needs)
+        for name, needed in registry.ACTIONS[step.action].needs.items():
+            value = getattr(settings, name) | needed if isinstance(needed, dict) else needed
+            settings = replace(settings, **{name: value})
     if rng.random() < _MACHINES_SHARE:
         settings = replace(settings, machine_count=rng.randint(3, max(3, settings.tserver_count - 1)))
-    if encrypted:
-        settings = replace(settings, flags={**settings.flags, "encrypt_data_at_rest": True})
     return Plan(seed, duration_s, settings, steps)
 
 
@@ -52,6 +59,14 @@ def _dense_steps(rng: random.Random, duration_s: float, only: Collection[str]) -
     return _timed(rng, duration_s, workloads, [*crashes, *_draw_names(rng, _actions(True, only), rng.randint(2, 6))])
 
 
+def _unaided_steps(rng: random.Random, heartbeat_s: float) -> list[Step]:
+    """Faults after which no write wakes a leader, and no changed size makes it send another report."""
+    faults = _draw_names(rng, [name for name in _actions(True, ()) if name not in _WITH_CLIENTS], rng.randint(1, 3))
+    times_s = sorted(round(heartbeat_s * rng.uniform(12, 20), 3) for _ in faults)
+    steps = [Step(at_s, name, rng.getrandbits(32), True) for at_s, name in zip(times_s, faults, strict=True)]
+    return [Step(0, "disturb_messages", rng.getrandbits(32), True)] * (rng.random() < _MESSAGES_SHARE) + steps
+
+
 def _timed(rng: random.Random, duration_s: float, workloads: list[str], faults: list[str]) -> tuple[Step, ...]:
     # The first workload is ahead of the others, or each of them would create a table of its own.
     shares = [(0, workloads[0]), *((0.02 + rng.uniform(0, 0.9) ** 3, name) for name in workloads[1:]),
@@ -62,11 +77,11 @@ def _timed(rng: random.Random, duration_s: float, workloads: list[str], faults: 
 
 def _actions(are_faults: bool, only: Collection[str]) -> list[str]:
     known = sorted(name for name, action in registry.ACTIONS.items() if action.is_fault == are_faults)
-    return [name for name in known if name in only] or [name for name in known if registry.ACTIONS[name].weight]
+    return [name for name in known if name in only] or known
 
 
 def _draw_names(rng: random.Random, actions: list[str], count: int) -> list[str]:
     """Small subsets are as likely as large ones, because some bugs need one action several times."""
-    by_weight = sorted(actions, key=lambda name: rng.expovariate(registry.ACTIONS[name].weight or 1))
+    by_weight = sorted(actions, key=lambda name: rng.expovariate(registry.ACTIONS[name].weight))
     subset = by_weight[:round(len(actions) ** rng.uniform(0.2, 1))]
-    return rng.choices(subset, [registry.ACTIONS[name].weight ** 0.5 or 1 for name in subset], k=count)
+    return rng.choices(subset, [registry.ACTIONS[name].weight ** 0.5 for name in subset], k=count)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import os
 import socket
 import traceback
 import weakref
@@ -26,6 +27,7 @@ from kudu_servers.master.rules.replication import Health
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_storage.errors import DiskError, InternalError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
+from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.local_replica.replicated.log_retention import KeptLog
 from sim.cluster import journal
 from sim.cluster.kernel import kernel
@@ -74,6 +76,7 @@ def install() -> None:
     after(Tombstone, "_vote", _check_tombstone)
     after(ReplicaMaintenance, "run", _check_storage)
     after(KeptLog, "_oldest_for_peers", _check_retention)
+    after(KeptLog, "collect_log", _record_collected)
     after(ReplicaTasks, "_next_change", _check_config_change)
     after(ReplicaTasks, "create", _check_new_tablet)
 
@@ -122,6 +125,13 @@ def _check_storage(_: bool, maintenance: ReplicaMaintenance, *__: object) -> Non
 def _check_retention(oldest_index: int, kept: KeptLog) -> None:
     """log_retention.K3: the operations for lagging peers begin where a segment ends."""
     assert oldest_index - 1 in {0, *(facts.last_index for facts in kept.log.segments())}, "peers lose a kept segment"
+
+
+def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
+    """checks/archive.py looks for the last segment that log GC has deleted."""
+    if freed_bytes and kept.log._archive is not None:
+        uuid, name = next(iter(_recorded)).name, segment_name(kept.log.segments()[0].sequence - 1)
+        journal.append("collected", (uuid, os.path.basename(kept.log.path), name))
 
 
 def _machine(tasks: ReplicaTasks, uuid: bytes) -> str | bytes:

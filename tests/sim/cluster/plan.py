@@ -16,7 +16,7 @@ class Settings:
         machine_count: If not 0, the tablet servers take turns at so many values of --machine_name.
         preempt_one_in, stall_s: See `Kernel` in kernel/kernel.h.
         outage_heartbeats_max: No fault keeps a server away for longer.
-        flags: Of both kinds of servers.
+        flags: Of both kinds of servers. SHARED in a value stands for a directory that all hosts have mounted.
         knobs: See knobs.py.
     """
 
@@ -46,6 +46,7 @@ class Step:
     at_s: float     # after the cluster came up, not counting time that is skipped
     action: str
     seed: int
+    is_unaided: bool = False    # It is a fault of the idle cluster, and `at_s` counts from the end of all other steps.
 
 
 @dataclass(frozen=True)
@@ -63,7 +64,8 @@ class Plan:
                  for name, value in settings.pop(kind).items()]
         return "\n".join([f"seed {self.seed}: {', '.join(f'{name}={value}' for name, value in settings.items())}",
                           *textwrap.wrap(" ".join(flags), 120, break_on_hyphens=False),
-                          *(f"{step.at_s:13.4f} {step.action}" for step in self.steps), ""])
+                          *(f"{step.at_s:13.4f} {step.action}{' (unaided)' * step.is_unaided}" for step in self.steps),
+                          ""])
 
     def to_json(self, indent: int | None = None) -> str:
         return json.dumps(dataclasses.asdict(self), indent=indent)

@@ -18,10 +18,7 @@ _PACKAGES = ("workloads", "faults", "checks")
 
 @dataclass(frozen=True)
 class Action:
-    """weight: how often it is drawn, relative to the others of its kind. needs: values for the seed's Settings.
-
-    An action of weight 0 is drawn only if `--only` names it.
-    """
+    """weight: how often it is drawn, relative to the others of its kind. needs: values for the seed's Settings."""
 
     function: ActionFunction
     is_fault: bool
@@ -53,6 +50,7 @@ def check(order: int) -> Callable[[CheckFunction], CheckFunction]:
 
 
 def _register(action: Action) -> ActionFunction:
+    assert action.weight > 0, "each action must be in the default plans"
     assert action.function.__name__ not in ACTIONS, f"two actions are named {action.function.__name__}"
     ACTIONS[action.function.__name__] = action
     return action.function

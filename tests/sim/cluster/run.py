@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import random
 import threading
 import time
@@ -29,6 +30,7 @@ _T = TypeVar("_T")
 CLIENT_HOST_COUNT = 3
 START_TIMEOUT_S = 120
 _EXITS_WHEN_CALM_MAX = 30
+_UNAIDED_HEARTBEATS = 25        # In most seeds, a replica is given up sooner.
 ACTIONS_END_TIMEOUT_S = 3600
 
 
@@ -38,6 +40,7 @@ class Run:
     Attributes:
         client_hosts: Workloads run on these. Faults may cut them off, but do not kill them.
         survivors: Clients that the workloads leave open, for the check that they still work at the end.
+        epilogues: The actions' own last checks. Each gets a new client of the healed cluster.
         counts: How often notable things happened. A search adds them up, to show what the seeds exercise.
         acknowledged: Workloads set it after each acknowledged write, so that a fault can strike right then.
         ddl_begins: Likewise, before each call that changes the catalog.
@@ -48,11 +51,12 @@ class Run:
 
     def __init__(self, plan: Plan, directory: Path, end: Callable[[str | None], NoReturn]) -> None:
         """end: is called with the first violation, or with None if there was none."""
-        self.plan, self._directory, self._end = plan, directory, end
+        self.plan, self.directory, self._end = plan, directory, end
         self._set_up_hosts()
         self.model = Model()
         self.trouble = Trouble(self._recovery_s())
         self.survivors: list[User] = []
+        self.epilogues: list[Callable[[User], None]] = []
         self.counts: Counter[str] = Counter()
         self.acknowledged, self.ddl_begins = threading.Event(), threading.Event()
         self.redundancy = threading.Lock()
@@ -61,8 +65,8 @@ class Run:
 
     def _set_up_hosts(self) -> None:
         """tests/soak/namespaces overrides this, to run the workloads on real processes."""
-        self.world = World(self._directory / "hosts")
-        self.cluster = Cluster(self.world, Launcher(self._directory / "processes"), self.plan.settings, self.fail)
+        self.world = World(self.directory / "hosts")
+        self.cluster = Cluster(self.world, Launcher(self.directory / "processes"), self.plan.settings, self.fail)
         self.client_hosts = [self.world.add_host(f"client{number + 1}") for number in range(CLIENT_HOST_COUNT)]
 
     def _recovery_s(self) -> float:
@@ -123,7 +127,7 @@ class Run:
 
     def timeline(self) -> str:
         """All that the processes have written to their standard error so far. timeline.py parses it."""
-        return (self._directory / "timeline").read_text(errors="replace")
+        return (self.directory / "timeline").read_text(errors="replace")
 
     # -- the course of a run -------------------------------------------------------------------------------------------
     def execute(self) -> NoReturn:
@@ -149,11 +153,19 @@ class Run:
             self._guarded(check, self)
 
     def _perform_steps(self) -> None:
+        self._perform([step for step in self.plan.steps if not step.is_unaided], self.plan.duration_s)
+        if unaided := [step for step in self.plan.steps if step.is_unaided]:
+            note("the clients have ended, and further faults follow")
+            self._calm.clear()
+            self.cluster.exits_left = math.inf
+            self._perform(unaided, unaided[-1].at_s + _UNAIDED_HEARTBEATS * self.plan.settings.heartbeat_s)
+
+    def _perform(self, steps: Sequence[Step], duration_s: float) -> None:
         began_s, threads = self.elapsed_s(), []
-        for step in self.plan.steps:
+        for step in steps:
             self._sleep_until(began_s + step.at_s)
             threads.append(self._begin(step))
-        self._sleep_until(began_s + self.plan.duration_s)
+        self._sleep_until(began_s + duration_s)
         note("all faults end")
         self._calm.set()
         self.cluster.exits_left = _EXITS_WHEN_CALM_MAX

@@ -41,6 +41,7 @@ class Result:
     switch_count: int = 0
     counts: dict[str, int] = field(default_factory=dict)
     late_imports: list[str] = field(default_factory=list)
+    offered: list[str] = field(default_factory=list, repr=False)        # See features.py.
     arcs: Arcs = field(default_factory=dict, repr=False)
 
     @property

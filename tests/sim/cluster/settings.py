@@ -20,6 +20,7 @@ FIXED_FLAGS = {
     "log_segment_size_mb": 1,
     "raft_heartbeat_interval_ms": 500,
 }
+ARCHIVE_FLAGS = {"log_archive_dir": "SHARED/archive/logs", "log_archive_timeout_sec": 20}
 
 
 def draw_settings(rng: random.Random) -> Settings:
@@ -47,12 +48,19 @@ def draw_dense_settings(rng: random.Random, settings: Settings) -> Settings:
                "follower_unavailable_considered_failed_sec": _seconds(rng, heartbeat_ms, 8, 20)})
 
 
+def without_help(rng: random.Random, settings: Settings) -> Settings:
+    """A cluster whose masters move nothing by themselves, and that mostly has no spare server."""
+    unbalanced = dict.fromkeys(("auto_rebalancing_enabled", "auto_leader_rebalancing_enabled"), False)
+    return replace(settings, tserver_count=rng.choice((3, 3, 4)), master_flags=settings.master_flags | unbalanced)
+
+
 def _seconds(rng: random.Random, heartbeat_ms: int, *heartbeat_counts: int) -> int:
     return rng.choice(heartbeat_counts) * heartbeat_ms // 1000
 
 
 def _storage_flags(rng: random.Random, heartbeat_ms: int) -> dict[str, object]:
     return {
+        **({"encrypt_data_at_rest": True} if rng.random() < 0.2 else {}),
         "block_manager": rng.choice(("log", "log", "file")),
         "block_cache_capacity_mb": rng.choice((1, 512)),
         "fs_wal_dir_reserved_bytes": rng.choice((-1, 0, 4 * MIB)),
@@ -117,6 +125,7 @@ def _lifetime_flags(rng: random.Random, heartbeat_ms: int) -> dict[str, object]:
 
 def _tserver_flags(rng: random.Random, heartbeat_ms: int) -> dict[str, object]:
     return {
+        **(ARCHIVE_FLAGS if rng.random() < 0.1 else {}),
         "heartbeat_interval_ms": heartbeat_ms * rng.choice((2, 4)),
         "update_tablet_stats_interval_ms": 10 * heartbeat_ms,
         "tablet_history_max_age_sec": rng.choice((20 + _seconds(rng, heartbeat_ms, 10, 40), 900, 7 * DAY_S, -1)),

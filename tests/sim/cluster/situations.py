@@ -15,10 +15,10 @@ from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.local_replica.replicated.log_retention import KeptLog
 from kudu_storage.wal import log_recovery
-from sim.cluster import journal
+from sim.cluster import journal, messages
 from sim.cluster.invariants import after
 
-SEEDS_MIN = 100     # A shorter search may miss one by chance.
+SEEDS_MIN = 200     # A shorter search may miss one by chance.
 _MAINTENANCE = ("flush_memrowset", "flush_deltas", "minor_delta", "major_delta", "merge", "undo_gc", "rowset_gc")
 
 
@@ -45,7 +45,8 @@ _INSIDE_SERVERS: dict[str, tuple[Any, str, Callable[..., object]]] = {
 }
 # Workloads and checks count these in `Run.counts`.
 _OUTSIDE = ("a retry is recognized by a restarted server", "a retry is recognized by another leader", "losses of data",
-            "lost majorities repaired", "catalogs rebuilt", "calls: a diff scan", "prompt failovers")
+            "lost majorities repaired", "catalogs rebuilt", "calls: a diff scan", "prompt failovers",
+            "backups restored", "archived segments compared", "ranges that expired", "stale upserts", "calls denied")
 
 
 def install() -> None:
@@ -63,4 +64,4 @@ def counted() -> Counter[str]:
 
 
 def missing(counts: Mapping[str, int]) -> list[str]:
-    return [name for name in (*_INSIDE_SERVERS, *_OUTSIDE) if not counts.get(name)]
+    return [name for name in (*_INSIDE_SERVERS, *_OUTSIDE, *messages.FATES) if not counts.get(name)]

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 from support.effort import tries
 
-from sim.cluster import line_coverage
+from sim.cluster import features, line_coverage, registry
 from sim.cluster.generator import draw_plan
 from sim.cluster.plan import Plan, Settings, Step
 from sim.cluster.runner import Result, Runner
@@ -31,7 +31,7 @@ def runner() -> Iterator[Runner]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(tries(12)))
+@pytest.mark.parametrize("seed", range(tries(15)))
 def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
     result = runner.run(draw_plan(seed))
     assert result.violation is None, "\n".join([*readable(result.timeline), f"python -m sim.cluster replay {seed}"])
@@ -39,11 +39,19 @@ def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(tries(3)))
-def test_a_seed_finds_no_violation_with_encryption_at_rest(seed: int, runner: Runner) -> None:
-    result = runner.run(draw_plan(seed, encrypted=True))
-    assert result.violation is None and result.late_imports == [], \
-        "\n".join([*readable(result.timeline), f"python -m sim.cluster replay --encrypted {seed}"])
+def test_each_rpc_feature_flag_and_table_property_is_demanded_of_a_search(runner: Runner) -> None:
+    result = runner.run(Plan(0, 1, Settings(master_count=1, tserver_count=3, flags=FIXED_FLAGS), ()))
+    assert result.offered == sorted(features.listed()), "let an action use what is new, and list it in features.txt"
+    missing = features.missing(result.counts)
+    assert "TabletServerService.Write" not in missing and "kudu_storage.version_column" in missing
+
+
+@pytest.mark.slow
+def test_the_default_plans_have_every_action_and_setting() -> None:
+    plans = [draw_plan(seed) for seed in range(300)]
+    assert {step.action for plan in plans for step in plan.steps} == registry.ACTIONS.keys()
+    for flag in ("encrypt_data_at_rest", "authz_policy_file", "log_archive_dir"):
+        assert any(f"--{flag}=" in plan.describe() for plan in plans)
 
 
 @pytest.mark.slow

@@ -28,7 +28,8 @@ from pathlib import Path
 from typing import NoReturn
 
 # A seed must take the same course whether or not these are installed.
-sys.modules.update(dict.fromkeys(("numpy", "pandas", "polars", "gssapi", "uvloop", "opentelemetry")))
+sys.modules.update(dict.fromkeys(("numpy", "pandas", "polars", "gssapi", "uvloop", "opentelemetry", "dateutil",
+                                  "pytz")))
 
 _tracer = None
 if "--coverage" in sys.argv:
@@ -37,7 +38,7 @@ if "--coverage" in sys.argv:
     _tracer = Tracer()      # before the product is imported
 
 from kudu_storage.protos import message_class, pool
-from sim.cluster import durability, invariants, journal, knobs, registry, situations, stand_ins
+from sim.cluster import durability, features, invariants, journal, knobs, messages, registry, situations, stand_ins
 from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.plan import Plan
 from sim.cluster.processes import before_death
@@ -51,7 +52,7 @@ if _RUNS_SCRIPTS:
 # An import in the middle of a run would take another course depending on which bytecode is cached.
 _PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 _UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.query.arrow_")
-_MODULES = ("encodings.idna", "encodings.ascii", "concurrent.futures.thread", "pyarrow.compute",
+_MODULES = ("encodings.idna", "encodings.ascii", "concurrent.futures.thread", "pyarrow.compute", "pyarrow.parquet",
             "anyio._backends._asyncio", "anyio.to_thread", "uvicorn")
 _SERVICES = ("kudu.master.MasterService", "kudu.tserver.TabletServerService", "kudu.tserver.TabletServerAdminService",
              "kudu.consensus.ConsensusService", "kudu.server.GenericService")
@@ -95,6 +96,7 @@ def _simulate(directory: Path) -> NoReturn:
     test = script.Script(directory) if _RUNS_SCRIPTS else None
     journal.open_journal(directory)
     knobs.turn(plan.settings.knobs)
+    messages.install()
     imported = set(sys.modules)
     gc.freeze()
     gc.collect()        # resets the counts that decide when the next collection comes
@@ -106,10 +108,12 @@ def _simulate(directory: Path) -> NoReturn:
 
     def end(violation: str | None) -> NoReturn:
         ending.acquire()
-        elapsed_s, counts = (now(), {}) if test else (run.elapsed_s(), run.counts + situations.counted())
+        elapsed_s = now() if test else run.elapsed_s()
+        counts = {} if test else run.counts + situations.counted() + features.counted()
         result = {"violation": violation, "simulated_s": elapsed_s, "skipped_s": now() - elapsed_s,
                   "digest": kernel.digest(), "switch_count": kernel.switch_count(), "counts": counts,
-                  "late_imports": sorted(set(sys.modules) - imported), "cpu_s": kernel.cpu_ns() / 1e9}
+                  "late_imports": sorted(set(sys.modules) - imported), "cpu_s": kernel.cpu_ns() / 1e9,
+                  "offered": features.offered()}
         try:
             for server in run.cluster.servers if before_death else ():
                 server.kill()
@@ -138,6 +142,7 @@ def main() -> None:
         invariants.install()
         durability.install()
         situations.install()
+        features.install()
     for line in sys.stdin:
         if (pid := os.fork()) == 0:
             try:

@@ -31,6 +31,13 @@ def new_user(run: Run) -> Iterator[User]:
         yield User(run, random.Random(run.plan.seed), client, is_strict=True)
 
 
+@check(order=6)
+def actions_find_what_they_left(run: Run) -> None:
+    for epilogue in run.epilogues:
+        with new_user(run) as user:
+            epilogue(user)
+
+
 @check(order=20)
 def tables_are_as_in_the_model(run: Run) -> None:
     with new_user(run) as user:

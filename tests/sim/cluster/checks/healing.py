@@ -1,6 +1,7 @@
 """Once the faults have ended, the cluster heals with no operator's help."""
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -10,6 +11,9 @@ from sim.cluster.registry import check
 from sim.cluster.replication import Census, registered_tservers
 from sim.cluster.run import Run, Violation
 from sim.cluster.world import now
+
+# Skipped time brings the CA's end near, and the simulation has privileges without Kerberos. ksck looks at neither.
+_TRUE_WARNING = re.compile("the cluster's CA|Clients can claim any user name")
 
 
 @check(order=5)
@@ -33,6 +37,12 @@ def cluster_heals(run: Run) -> None:
         run.eventually("", problems, healing_time_s(run))
     except Violation as violation:
         raise Violation(f"{kind}{violation}") from None
+
+
+@check(order=7)
+def cluster_heals_after_the_epilogues(run: Run) -> None:
+    if run.epilogues:
+        cluster_heals(run)
 
 
 def healed_census(run: Run) -> Census:
@@ -88,8 +98,7 @@ def ksck_reports_no_problem(run: Run) -> None:
 def first_pages_show_no_trouble(run: Run) -> None:
     def trouble() -> list[object]:
         pages = [get_page(master, "") for master in run.cluster.masters]
-        # Skipped time brings the CA's end near, which ksck does not look at.
-        found = [page and [row for row in page["trouble"] if "the cluster's CA" not in row["error"]] for page in pages]
+        found = [page and [row for row in page["trouble"] if not _TRUE_WARNING.search(row["error"])] for page in pages]
         return [rows for rows in found if rows != []]
 
     run.eventually("a master's first page shows trouble that ksck does not find", trouble, healing_time_s(run))

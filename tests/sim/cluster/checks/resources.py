@@ -37,7 +37,7 @@ _NEXT_SEGMENT = ".kudutmp.newsegmentahead"      # An open log keeps it ready.
 _EVENTFD = "anon_inode:[eventfd]"       # also a simulated socket
 _OTHER_EVENTFDS_MAX = 4                 # the listening socket, and those by which the thread pools wake the event loop
 _PERMANENT_TASK_MODULES = ("process", "server", "space", "heartbeats", "clock_check", "catalog_manager",
-                           "background_tasks", "load_history", "auto_ranges", "retention_clocks")
+                           "background_tasks", "load_history", "auto_ranges", "retention_clocks", "reloading")
 _PERMANENT_THREAD = re.compile(r"MainThread|Thread-\d+ \((serve|_monitor)\)|(server|replicas|catalog)_\d"
                                r"|kudu-storage.(maintenance|apply|alter|scan)")
 _SIMULATOR_THREAD = re.compile(r"MainThread|_reap|_supervise")
@@ -186,6 +186,9 @@ def _leaked_objects(server: Any) -> list[str]:
     tasks = [code.co_qualname for code, count in codes.items() if (module := Path(code.co_filename).stem)
              not in _PERMANENT_TASK_MODULES or count > (master_count if module == "heartbeats" else 1)]
     threads = [thread.name for thread in threading.enumerate() if not _PERMANENT_THREAD.match(thread.name)]
+    if not isinstance(server, Master) and server.flags["log_archive_dir"]:
+        # The archiver's threads are not the threading module's, which lists each for ever once it has logged a line.
+        threads = [name for name in threads if not name.startswith("Dummy-")]
     owner = server.catalog_manager if isinstance(server, Master) else server
     leaked = {"tasks": sorted(tasks), "threads": threads, "copy sessions": len(owner._source._sessions),
               "scanners": 0 if isinstance(server, Master) else len(server._scans._scanners)}

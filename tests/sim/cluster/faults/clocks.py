@@ -42,10 +42,10 @@ def far_off(run: Run, rng: random.Random, host: Host) -> Iterator[None]:
     set_clock(host, 0)
     if error_s > 0 and any(event.host == host.name and event.time_s > began_s and "trusts its own clock" in event.text
                            for event in events(run.timeline())):
-        _skip(run, error_s)
+        pass_time(run, error_s)
 
 
-def _skip(run: Run, seconds: float) -> None:
+def pass_time(run: Run, seconds: float) -> None:
     if now() + seconds < SIMULATED_S_MAX:
         note(f"{seconds:.0f} s pass ({seconds / DAY_S:.1f} days)")
         run.world.skip_time(seconds)
@@ -98,5 +98,5 @@ def skip_time(run: Run, rng: random.Random) -> None:
         seconds = max(0, SIGN_BIT_AT_S - now() - settings.heartbeat_s * rng.uniform(0, 10))
     with claim_some(run, rng) if rng.random() < 0.4 else run.claim(rng, []) as servers:
         crash(run, rng, servers)
-        _skip(run, seconds)
+        pass_time(run, seconds)
         start_later(run, rng, servers)

@@ -158,6 +158,7 @@ def inspect_cluster(run: Run, rng: random.Random) -> None:
             ("table", "scan", "MASTERS", name, "--columns=key"), ("tablet", "info", "MASTERS", f"{tablet_id},missing"),
             ("remote_replica", "list", server.address), ("remote_replica", "check", server.address),
             ("remote_replica", "dump", server.address, tablet_id), *[("cluster", "doctor", "MASTERS")] * 4,
+            ("tserver", "dump_memtrackers", server.address), ("tserver", "timestamp", server.address),
             ("cluster", "rebalance", "MASTERS", "--report_only", "--output_replica_distribution_details"),
             ("tserver", "decommission", "MASTERS", server.address, "--dry_run"))))
         if not run.wait(rng.uniform(0, 10) * run.plan.settings.heartbeat_s):

@@ -258,3 +258,11 @@ def change_flag(run: Run, rng: random.Random) -> None:
     for one in [one for one in run.cluster.servers if one.kind == server.kind] if is_for_all else [server]:
         insist(run, "set a flag", lambda one=one: one.is_running and command(
             run, one.kind, "set_flag", one.address, name, str(usual), "--force"))
+
+
+@fault(0.7, flags={"rpc_encryption": "required", "rpc_authentication": "optional"})
+def rotate_ca(run: Run, rng: random.Random) -> None:
+    """A rotation may stay unfinished, which must do no harm."""
+    rotate = ("cluster", "rotate_ca", "MASTERS", f"--wait_secs={20 * run.plan.settings.heartbeat_s:.0f}")
+    if not command(run, *rotate) and run.wait(rng.uniform(0, 10) * run.plan.settings.heartbeat_s):
+        command(run, *rotate, "--finish")

@@ -14,7 +14,7 @@ from sim.cluster.faults.processes import crash, start
 from sim.cluster.registry import fault
 from sim.cluster.replication import Census
 from sim.cluster.run import Run, Violation
-from sim.cluster.settings import MIB
+from sim.cluster.settings import ARCHIVE_FLAGS, MIB
 from sim.cluster.workloads.users import connected
 from sim.cluster.world import SYNC_S, Disk, note
 
@@ -116,3 +116,12 @@ def fail_disks(run: Run, rng: random.Random) -> None:
             if any(disk in disks for disk in server.data_disks or [server.wal_disk]):
                 crash(run, rng, [server])
                 start(server)
+
+
+@fault(tserver_flags=ARCHIVE_FLAGS)
+def fail_archive(run: Run, rng: random.Random) -> None:
+    note("I/O errors on the archive of log segments")
+    run.cluster.archive_disk.set_error(errno.EIO)
+    run.wait(run.plan.duration_s * rng.random())
+    note("the archive is repaired")
+    run.cluster.archive_disk.set_error(0)

@@ -11,7 +11,7 @@ from itertools import islice
 from support.models.mirror import Mirror
 
 import kudu_storage.client as kudu
-from kudu_storage.changes import Checkpoint
+from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged
 from sim.cluster.admin import flag_of
@@ -28,6 +28,7 @@ from sim.cluster.world import EPOCH_S, note, now
 
 _STREAMS_MAX = 5
 _EVENTS_MAX = 14        # of one stream
+_EVENTS = (Upserted, Deleted, SchemaChanged, RangeAdded, RangeDropped, Checkpoint)
 
 
 @workload(weight=2)
@@ -37,6 +38,8 @@ def follow_changes(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user, connected(run, rng) as consumer:
         for table, handle in islice(user.rounds(needs_ranges=rng.random() < 0.5), _STREAMS_MAX):
             write_some(user, table, handle)
+            if rng.random() < 0.5:
+                _alter(user, table, handle)
             if (own := consumer.open(table)) is None:
                 continue
             mirror = mirrors[table.id]
@@ -70,21 +73,33 @@ def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> No
     rng, run = user.rng, user.run
     dropped = {number for number in table.writable_ranges
                if table.has_ranges and ("range", number) not in table.possible}
+    # It stops before an event of this kind, right after it, or at the next checkpoint.
+    kind, moment, has_come = rng.choice(_EVENTS), rng.choice(("before", "after", "checkpoint", "any")), False
     with handle.changes(mirror.checkpoint, follow=rng.random() < 0.7) as stream:
-        for event in islice(stream, rng.randint(1, _EVENTS_MAX)):
+        for event in islice(stream, rng.randint(1, _EVENTS_MAX) if moment == "any" else _EVENTS_MAX):
+            has_come |= isinstance(event, kind)
+            if has_come and moment == "before":
+                return
             stored = mirror.checkpoint and Checkpoint(mirror.checkpoint).timestamp
             mirror.apply(event)
             run.counts[f"stream events: {type(event).__name__}"] += 1
             if isinstance(event, Checkpoint):
                 note(f"{table} has a checkpoint at {event.timestamp}")
                 _check(user, table, mirror, event, dropped if event.timestamp != stored else set())
+            if has_come and (moment == "after" or (moment == "checkpoint" and isinstance(event, Checkpoint))):
+                run.counts[f"streams that stop after {kind.__name__}"] += 1
+                return
             if run.is_calm or not table.is_live:
                 return
             if rng.random() < 0.35 and (current := user.open(table)) is not None:
                 write_some(user, table, current)
                 if rng.random() < 0.2:
-                    changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * 2 * table.has_ranges, ddl.rename]
-                    ddl.change_table(user, table, current, rng.choice(changes))
+                    _alter(user, table, current)
+
+
+def _alter(user: User, table: Table, handle: kudu.Table) -> None:
+    changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * 2 * table.has_ranges, ddl.rename]
+    ddl.change_table(user, table, handle, user.rng.choice(changes))
 
 
 def _check(user: User, table: Table, mirror: Mirror, checkpoint: Checkpoint, dropped: set[int]) -> None:

@@ -11,11 +11,11 @@ from sim.cluster.run import Run
 from sim.cluster.workloads.users import connected
 
 
-@workload(weight=0)
+@workload(weight=3)
 def count_conditionally(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user, user.call("using a counter").judged():
         table, counter = create_table(user.client, f"counter{next(run.model.numbers)}", COLUMNS, replicas=3), Counter()
         if not errors_of(table, table.new_insert({"id": 0, "n": 0})):
             with counter.running([table] * 3, pause_s=run.plan.duration_s / 8):
                 run.wait(run.plan.duration_s)
-            counter.check(table)
+            run.epilogues.append(lambda later: counter.check(later.client.table(table.name)))

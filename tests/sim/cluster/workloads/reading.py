@@ -93,6 +93,8 @@ def scan_some(user: User, table: Table, handle: kudu.Table, *, is_slow: bool = F
         if user.rng.random() < 0.15:
             read = replace(read, limit=user.rng.randint(1, 20))
             scanner.set_limit(read.limit)
+        if read.mode == "snapshot scan" and not user.run.kudu_hosts and user.rng.random() < 0.3:
+            scanner.ordered(descending=True)
         if is_slow:
             scanner.set_batch_size_bytes(1)
         rows = read_slowly(user, scanner) if is_slow else scanner.read_all_tuples()

@@ -1,0 +1,40 @@
+"""Faults of single messages. A seed draws a few kinds of them, and hits those often."""
+from __future__ import annotations
+
+import random
+import time
+
+from sim.cluster.faults.choices import log_uniform
+from sim.cluster.messages import FATES, LATE_RESPONSE, LOST_REQUEST, LOST_RESPONSE, Rule, disturbed_by
+from sim.cluster.registry import fault
+from sim.cluster.run import Run
+from sim.cluster.world import disturb, note
+
+# The weights of the methods whose callers send them again, so that a server must expect them late and twice.
+_RETRIED = {"RequestConsensusVote": 5, "UpdateConsensus": 4, "Write": 5, "TSHeartbeat": 4, "Heartbeat": 1,
+            "AdvanceSafeTime": 1, "CreateTablet": 1, "DeleteTablet": 2, "AlterSchema": 2, "ChangeConfig": 1,
+            "RunLeaderElection": 1, "StartTabletCopy": 2, "BeginTabletCopySession": 1, "FetchData": 1,
+            "EndTabletCopySession": 1, "GetTableLocations": 1, "GetTableSchema": 1, "WatchTablets": 1}
+# As in Kudu, nothing tells a late copy of these from a new request.
+_OTHERS = {"Scan": 2, "CreateTable": 1, "AlterTable": 1, "DeleteTable": 1}
+_RPC_TIMEOUT_S = 30     # A server waits so long for a message that was lost.
+
+
+@fault(weight=2)
+def disturb_messages(run: Run, rng: random.Random) -> None:
+    weights = _RETRIED | _OTHERS
+    rules = [_draw_rule(run, rng, method) for method in rng.choices([*weights], weights.values(), k=rng.randint(2, 4))]
+    for rule in rules:
+        note(f"from now on: {rule}")
+    disturb(None)
+    with disturbed_by(rules):
+        run.wait(run.plan.duration_s * rng.choice((0.2, 1, 1)))
+    time.sleep(2 * max(rule.hold_s for rule in rules))
+    run.wait(_RPC_TIMEOUT_S)
+
+
+def _draw_rule(run: Run, rng: random.Random, method: str) -> Rule:
+    fate = rng.choice(FATES if method in _RETRIED else (LOST_REQUEST, LOST_RESPONSE, LATE_RESPONSE))
+    until = rng.choice((method, method, "RequestConsensusVote", rng.choice([*_RETRIED]), None))
+    hold_s = round(run.plan.settings.heartbeat_s * log_uniform(rng, 0.5, 15), 3)
+    return Rule(method, fate, rng.choice((0.1, 0.3, 0.7)), until, hold_s)

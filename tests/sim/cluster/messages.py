@@ -1,0 +1,142 @@
+"""Delays, drops or duplicates single requests and responses of chosen RPCs, while their connections go on working.
+
+It acts at the caller's end of a connection, so TLS is no obstacle. The RPC stays in flight there, and times out, fails
+and can be cancelled as usual. faults/messages.py draws the rules.
+"""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import mmap
+import pickle
+import random
+from collections.abc import Callable, Iterator, Sequence
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+from kudu_storage.rpc.connection import Call, ClientConnection, Reply
+from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core.values import ClientState
+from sim.cluster import journal
+from sim.cluster.world import LATENCY_S, note, now
+
+LOST_REQUEST, LATE_REQUEST, REPEATED_REQUEST = "a request is lost", "a request is late", "a request is repeated"
+LOST_RESPONSE, LATE_RESPONSE = "a response is lost", "a response is late"
+FATES = (LOST_REQUEST, LATE_REQUEST, REPEATED_REQUEST, LOST_RESPONSE, LATE_RESPONSE)
+
+
+class Rule(NamedTuple):
+    """A share of a method's RPCs meets one fate.
+
+    A late or repeated message arrives when its caller's event loop next calls the method `until`, or after `hold_s`.
+    """
+
+    method: str
+    fate: str
+    share: float
+    until: str | None
+    hold_s: float
+
+
+class _Held(NamedTuple):
+    loop: asyncio.AbstractEventLoop
+    until: str | None
+    deliver: Callable[[], None]
+
+
+_rules: list[Rule] = []         # in the simulator's own process
+_shared: mmap.mmap              # the same rules, for all processes
+_held: list[_Held] = []
+
+
+def install() -> None:
+    """Call it in each run, before the first process is forked."""
+    global _shared
+    _shared = mmap.mmap(-1, 1 << 16)
+    _publish()
+    ClientConnection.start_call = functools.partialmethod(_start_call, ClientConnection.start_call)
+
+
+@contextlib.contextmanager
+def disturbed_by(rules: Sequence[Rule]) -> Iterator[None]:
+    _rules.extend(rules)
+    _publish()
+    yield
+    for rule in rules:
+        _rules.remove(rule)
+    _publish()
+
+
+def _publish() -> None:
+    data = pickle.dumps(_rules)
+    _shared[:len(data)] = data
+
+
+def _start_call(connection: ClientConnection, start_call: Callable[..., Call], method: Any, message: Any,
+                on_done: Callable[[Any], None], **options: Any) -> Call:
+    for held in list(_held):
+        if held.loop is connection._loop and held.until == method.name:
+            held.loop.call_later(random.uniform(0, 2 * LATENCY_S), held.deliver)
+    start = functools.partial(start_call, connection, method, message, **options)
+    rule = next((one for one in pickle.loads(_shared) if one.method == method.name and random.random() < one.share),
+                None)
+    # Only a timeout reveals a lost message, and only a request id lets a server recognize a repeated write.
+    if rule is None or connection.state is not ClientState.OPEN or options.get("timeout_s") is None \
+            or (method.name == "Write" and not options.get("request_id")):
+        return start(on_done)
+    note(f"{rule.fate}: {method.name} to {connection.peer_text}")
+    journal.append("situation", rule.fate)
+    if rule.fate in (LOST_RESPONSE, LATE_RESPONSE):
+        return _withhold_response(connection, rule, start, on_done, connection._loop.time() + options["timeout_s"])
+    return _withhold_request(connection, rule, functools.partial(start, on_done))
+
+
+def _withhold_request(connection: ClientConnection, rule: Rule, start: Callable[[], Call]) -> Call:
+    link = connection._link
+    connection._link = SimpleNamespace(queued_bytes=link.queued_bytes, send=lambda *_, **__: None)
+    try:
+        call = start()
+    finally:
+        connection._link = link
+    frame, call.started = b"".join(call.buffers), True
+
+    def send() -> None:
+        if connection.state is ClientState.OPEN:
+            link.send(Outgoing((frame,), len(frame)), now=False)
+
+    if rule.fate == REPEATED_REQUEST:
+        send()
+    if rule.fate != LOST_REQUEST:
+        _hold(connection._loop, rule, send)
+    return call
+
+
+def _withhold_response(connection: ClientConnection, rule: Rule, start: Callable[..., Call],
+                       on_done: Callable[[Any], None], deadline: float) -> Call:
+    def intercept(outcome: Any) -> None:
+        nonlocal was_withheld
+        if was_withheld or not isinstance(outcome, Reply):
+            on_done(outcome)
+            return
+        was_withheld, connection._calls[call.call_id] = True, call
+        connection._deadlines.add(call.call_id, deadline)
+        if rule.fate == LATE_RESPONSE:
+            _hold(connection._loop, rule, functools.partial(connection._on_outcome, call.call_id, outcome))
+
+    was_withheld = False
+    call = start(intercept)
+    return call
+
+
+def _hold(loop: asyncio.AbstractEventLoop, rule: Rule, arrive: Callable[[], None]) -> None:
+    """A blocking client's loop stands still between its calls. What it has held for twice the time is lost."""
+    def deliver() -> None:
+        if held in _held:
+            _held.remove(held)
+            if now() < lost_s:
+                arrive()
+
+    held, lost_s = _Held(loop, rule.until, deliver), now() + 2 * rule.hold_s
+    _held.append(held)
+    loop.call_later(rule.hold_s, deliver)
