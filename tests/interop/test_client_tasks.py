@@ -83,15 +83,17 @@ def test_a_scan_whose_reader_was_cancelled_goes_on_with_the_next_batch(cluster: 
         async with aio.connect(cluster.master_address) as client:
             table = await new_table(client, "read")
             await aio.gather([table.insert((i, i)) for i in range(20_000)])
-            batches = aiter(table.scanner().set_batch_size_bytes(5000))
+            batches = aiter(table.scanner().set_batch_size_bytes(2000))
             found: list[int] = []
-            cancelled = 0
+            cancelled = turns = 0
             while True:
                 reading = asyncio.ensure_future(anext(batches, None))
-                for _ in range(cancelled % 5):
+                for _ in range(turns % 5):
                     await asyncio.sleep(0)
                 if cancelled < 50 and reading.cancel():
-                    cancelled += 1
+                    cancelled, turns = cancelled + 1, turns + 1
+                else:
+                    turns = 0       # A server may always respond within so many turns, but never within none.
                 try:
                     batch = await reading
                 except asyncio.CancelledError:
