@@ -30,6 +30,13 @@ NO_LONGER_APPLY: dict[str, str] = {
         "a process goes on appending to a log whose directory was moved"}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
 ADAPTED = [
+    # This one has a race instead: once a server responds within four turns of the loop, it cancels no more reads.
+    ("tests/interop/test_client_tasks.py", "set_batch_size_bytes(5000))\n            found: list[int] = []",
+     "set_batch_size_bytes(2000))\n            found, reading = [], None"),
+    ("tests/interop/test_client_tasks.py",
+     "reading = asyncio.ensure_future(anext(batches, None))\n                for _ in range(cancelled % 5):",
+     "last, reading = reading, asyncio.ensure_future(anext(batches, None))\n"
+     "                for _ in range(cancelled % 5 if last and last.cancelled() else 0):"),
     # The protocol inherits its setters.
     ("tests/local/test_protocols.py", "for name in vars(ScannerProtocol)", "for name in dir(ScannerProtocol)"),
     # A shared log has no owner.
