@@ -39,8 +39,7 @@ def run_overdue_maintenance(log: Log, maintenance: Maintenance, maintained: Main
         # If something else retains the segments, such as a failing archive, a flush at each opening would not help.
         if facts is not None and _held_segment_count(log, facts) >= OPENINGS_MAX // 2:
             maintenance.flush_memory(releases_log=True)
-            if changed_ids := [store.rowset_id for store in facts.stores if store.rowset_id is not None]:
-                maintenance.flush_deltas(*changed_ids)
+            maintenance.flush_all_deltas()
             _compact(maintained, policy)
     except KuduStorageError as error:
         _log.warning("tablet %s: overdue maintenance failed, and is left for later: %s", maintained.tablet_id, error)

@@ -65,7 +65,6 @@ from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import NewOperations, Operations, Outcomes, with_its_key
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
-from kudu_storage.tablet.maintenance.policies import FLUSH_BATCH_STORES_MAX
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.scheduler import Scheduler, process_scheduler, wait_for_dropped
@@ -651,9 +650,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         """
         require_no_transaction(self.tablet_id)
         self._maintenance.flush_memory()
-        rowset_ids = [flushed.id for flushed in self._rows.view.flushed]
-        for first in range(0, len(rowset_ids), FLUSH_BATCH_STORES_MAX):
-            self._maintenance.flush_deltas(*rowset_ids[first:first + FLUSH_BATCH_STORES_MAX])
+        self._maintenance.flush_all_deltas()
 
     def compact(self, *, budget: int | str = "256MiB") -> list[Done]:
         """Compact rowsets and delta files without blocking reads or writes. Returns the steps that ran.

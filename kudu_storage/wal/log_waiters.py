@@ -13,12 +13,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import errno
 import os
 import threading
+from typing import Final
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.errors import WaitTimeout
+
+_POLL_S: Final = 0.01
 
 
 class _Binding(FutureQueue):
@@ -161,7 +166,12 @@ class LoopWaiters(Waiters):
 async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
     """The async form of LogWriter.wait_written(). Any number of loops may wait at once. Returns False on timeout."""
     loop = asyncio.get_running_loop()
-    fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+    try:
+        fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+    except OSError as error:
+        if error.errno not in (errno.EMFILE, errno.ENFILE):
+            raise
+        return await _poll_written(writer, index, timeout)
     try:
         if not writer.notify_written(fd, index):
             signalled: asyncio.Future[None] = loop.create_future()
@@ -178,6 +188,18 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
         os.close(fd)
     writer.wait_written(index, 0)   # raises what became of it instead
     return True
+
+
+async def _poll_written(writer: LogWriter, index: int, timeout: float | None) -> bool:
+    """Like written(), for a process that has no free descriptor."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            while True:
+                with contextlib.suppress(WaitTimeout):
+                    writer.wait_written(index, 0)
+                    return True
+                await asyncio.sleep(_POLL_S)
+    return False
 
 
 def _notify(signalled: asyncio.Future[None]) -> None:

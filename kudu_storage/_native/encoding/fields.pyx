@@ -1,4 +1,4 @@
-"""Encodes protobuf fields for Python code. That is several times faster than building and serializing a small message."""
+"""Encodes protobuf fields for Python code, which then need not build and serialize a small message."""
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

@@ -49,7 +49,6 @@ cdef extern from "Python.h":
     void PyObject_GC_UnTrack(object tracked)
 
 cdef enum:
-    STACK_COLUMNS_MAX = 32
     KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()
     SKIPPED_ROWS_MAX = 1024         # that read() finds deleted before it gives up
     BLOCK_BYTES = 1 << 20           # of byte strings, after which find() takes no further key
@@ -244,14 +243,13 @@ cdef class PointReader:
 
         With `keeps`, each rowset holds its last filter and block of keys for the next key.
         """
-        cdef FoundCell[STACK_COLUMNS_MAX] on_stack      # Each call has its own: making values may run other Python code.
-        cdef FoundCell* cells = on_stack
+        cdef FoundCell* cells
         cdef MemRowSet rows
         if stores.layout is not self.layout:
             raise InvalidArgument("the reader belongs to a different row layout")
-        if self.column_count <= STACK_COLUMNS_MAX:
-            memset(cells, 0, <size_t> self.column_count * sizeof(FoundCell))
-        elif (cells := <FoundCell*> calloc(<size_t> self.column_count, sizeof(FoundCell))) == NULL:
+        # Its own for each call: making values may run other Python code.
+        cells = <FoundCell*> calloc(<size_t> self.column_count + 1, sizeof(FoundCell))
+        if cells == NULL:
             raise MemoryError()
         try:
             for rows in stores.memory:
@@ -259,8 +257,7 @@ cdef class PointReader:
                     return self._row(cells, None, 0, into) if wanted else True
             return self._find_on_disk(stores, snapshot, key, cells, wanted, into, keeps)
         finally:
-            if self.column_count > STACK_COLUMNS_MAX:
-                free(cells)
+            free(cells)
 
     cdef object _find_on_disk(self, KeyedStores stores, const SnapshotInfo* snapshot, bytes key, FoundCell* cells,
                               bint wanted, ColumnBlock into, bint keeps):

@@ -45,6 +45,7 @@ from kudu_storage.errors import (
     InternalError,
     InvalidArgument,
     KuduStorageError,
+    NoSpace,
     TabletClosed,
     Unsupported,
 )
@@ -66,6 +67,7 @@ from kudu_storage.tablet.maintenance.compaction import (
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy, pick_rowsets
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.orphans import OrphanedBlocks
+from kudu_storage.tablet.maintenance.policies import FLUSH_BATCH_BYTES_MAX, FLUSH_BATCH_STORES_MAX
 from kudu_storage.tablet.maintenance.rowset_facts import RowSetSizes
 from kudu_storage.tablet.maintenance.rowset_rewrite import NewBlocks, Rewrite
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES, flush_mem_rowset, write_missed
@@ -211,6 +213,17 @@ class Maintenance:
             done = self._settle(rowset_ids) or failed_before
         self.clean_up()
         return done
+
+    def flush_all_deltas(self) -> None:
+        """Flush every DeltaMemStore, the small ones together (policies.P4). Raises as flush_memory()."""
+        for rowset_ids in _flush_batches(self._rows.view.flushed):
+            try:
+                self.flush_deltas(*rowset_ids)
+            except NoSpace:
+                if len(rowset_ids) == 1:
+                    raise
+                for rowset_id in rowset_ids:        # The disk may still have room for some of them.
+                    self.flush_deltas(rowset_id)
 
     def _swap_delta_stores(self, rowset_ids: Sequence[int]) -> None:
         changed = [flushed for flushed in map(self._rows.view.rowset, rowset_ids)
@@ -659,3 +672,18 @@ class Maintenance:
                            for flushed in rowsets)
             self._record(change, new_blocks, sync_log=flushed_memory)
         self._install(lambda view: view.with_rowsets(edited))
+
+
+def _flush_batches(rowsets: Sequence[FlushedRowSet]) -> list[list[int]]:
+    """Divide the rowsets into batches by the size of their DeltaMemStores, and return their ids."""
+    batches: list[list[int]] = []
+    room_bytes = -1
+    for flushed in rowsets:
+        stores = (flushed.disk.flushing, flushed.disk.memory)
+        size_bytes = sum(store.memory_bytes for store in stores if store is not None and store.change_count)
+        if size_bytes > room_bytes or len(batches[-1]) == FLUSH_BATCH_STORES_MAX:
+            batches.append([])
+            room_bytes = FLUSH_BATCH_BYTES_MAX
+        batches[-1].append(flushed.id)
+        room_bytes -= size_bytes
+    return batches

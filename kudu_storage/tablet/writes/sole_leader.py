@@ -378,10 +378,8 @@ class SoleLeader:
         TabletFailed.
         """
         if not operation.settled:
-            try:  # noqa: SIM105 (suppress() would add three calls to each write)
+            with contextlib.suppress(NoSpace):      # reported by settle(), which forgets the operation
                 operation.token.wait(timeout)
-            except NoSpace:     # settle() reports it, and forgets the operation.
-                pass
         return self.settle(operation)
 
     def settle(self, operation: InFlight) -> InFlight:

@@ -15,6 +15,7 @@ from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument, NoSpace, RowErrors, TabletClosed
 from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.maintenance import operations
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Policy, next_action
@@ -482,3 +483,21 @@ def test_one_operation_can_change_a_flushed_row_repeatedly(tablet: Tablet) -> No
             session.apply(session.new_upsert({"id": key, "v": f"new {number}"}))
     session.flush()
     assert {key: text for key, text, _ in rows_of(tablet)} == expected
+
+
+def test_a_flush_writes_the_delta_stores_for_which_the_disk_has_room(tablet: Tablet, monkeypatch) -> None:
+    def write_unless_large(store, *arguments):
+        if store.change_count > 1:
+            raise NoSpace("the disk is full")
+        return flush_delta_store(store, *arguments)
+
+    for first in (0, 10):
+        fill(tablet, range(first, first + 10))
+        tablet.flush()
+    write(tablet, "update", *({"id": key, "n": -1} for key in (0, 10, 11)))
+    flush_delta_store = operations.flush_delta_store
+    monkeypatch.setattr(operations, "flush_delta_store", write_unless_large)
+    with pytest.raises(NoSpace):
+        tablet.flush()
+    assert [flushed.disk.flushing is None for flushed in tablet._rows.view.flushed] == [True, False]
+    assert [row[0] for row in rows_of(tablet) if row[2] == -1] == [0, 10, 11]

@@ -160,3 +160,20 @@ def test_a_cancellation_is_not_lost_when_the_queue_gets_room(tmp_path, turns):
     with Log.open(tmp_path, create=True, disk=disk, queue_size="64KiB") as log:
         disk.hold("write")
         asyncio.run(main(log, disk))
+
+
+def test_an_append_waits_for_room_without_a_free_descriptor(tmp_path):
+    async def main(log, disk):
+        log.append(bytes(60_000))
+        asyncio.get_running_loop().call_soon(disk.release)
+        with spare_descriptors(0):
+            await log.aappend(bytes(60_000))
+
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk, queue_size="64KiB") as log:
+        log.append(b"opens the segment").wait()
+        asyncio.run(log.aappend(b"loads the modules"))
+        log.sync()
+        disk.hold("write")
+        asyncio.run(main(log, disk))
+        assert log.last.index == 4
