@@ -4,6 +4,7 @@ L1  The budget of unflushed rows is what everything else leaves of the limit, by
     whether or not it is accounted for, leads to flushes and then holds writes (tablet_replica/memory_gate.py).
 L2  Rows keep a sixteenth of the limit, so that memory which no flush can free slows writes but never stops them.
 L3  Freed memory is kept for reuse, because page faults cost. It is returned to the kernel when others need it.
+    The pools of buffers are also emptied once a minute: a busy server refills them at once, and an idle one shrinks.
 L4  The limit covers only unflushed rows and the block cache if the server runs inside another program, or if it is
     too low for a process.
 L5  A flush needs memory before it frees any. Rows leave room for it, unless the margin suffices, as for few columns.
@@ -23,6 +24,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
+from kudu_storage._native.wal import batch
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
 from kudu_storage.former_names import logger_name
@@ -43,6 +45,7 @@ _NO_LIMIT: Final = 1 << 62
 _BUSY_INTERVAL_S: Final = 0.02
 _IDLE_INTERVAL_S: Final = 1.0
 _IDLE_AFTER_S: Final = 3.0              # without a change in size
+_POOL_INTERVAL_S: Final = 60.0
 _TRIM_INTERVAL_S: Final = 0.25
 _TRIM_TIME_SHARE: Final = 0.005
 _log = logging.getLogger(logger_name(__name__))
@@ -165,6 +168,7 @@ class MemoryLimit:
         """Notice what grows without a request, such as a compaction, and give back what is no longer used."""
         now = asyncio.get_running_loop().time
         sizes, is_idle, idle_at, trimmed_at, pause_s = (0, 0), False, 0.0, 0.0, 0.0
+        emptied_at, unpooled_bytes = now(), 0
         while True:
             self.gate.forget_finished()
             before, sizes = sizes, (process.resident_bytes() // MIB, self._scheduler.used_bytes // MIB)
@@ -173,6 +177,12 @@ class MemoryLimit:
             was_idle, is_idle = is_idle, now() >= idle_at
             if is_idle:
                 arena.drop_spare_chunks()
+            if now() >= emptied_at + _POOL_INTERVAL_S:
+                emptied_at, unpooled_bytes = now(), unpooled_bytes + _empty_pools()
+            if is_idle and unpooled_bytes >= MIB:
+                with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
+                    await in_thread(heap.trim_malloc)
+                    unpooled_bytes = 0
             is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
             if is_tight:
                 self._scheduler.recount()
@@ -180,7 +190,7 @@ class MemoryLimit:
             # Trimming locks malloc's heaps, so it is rare unless the process has used up half of its margin.
             is_urgent = sizes[0] * MIB > self.limit_bytes - self._margin_bytes // 2
             if not was_idle and (is_idle or (is_tight and now() >= trimmed_at + pause_s / (10 if is_urgent else 1))):
-                with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
+                with contextlib.suppress(RuntimeError, MemoryError):
                     took_s = await in_thread(self._trim, process)
                     trimmed_at, pause_s = now(), max(_TRIM_INTERVAL_S, took_s / _TRIM_TIME_SHARE)
             await asyncio.sleep(_BUSY_INTERVAL_S if is_tight and not is_idle else _IDLE_INTERVAL_S)
@@ -193,3 +203,16 @@ class MemoryLimit:
         if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit - self._margin_bytes // 2:
             heap.trim_malloc()
         return time.thread_time() - began
+
+
+def pooled_bytes() -> int:
+    """Return the size of the buffers that this process keeps for reuse."""
+    return buffer_pool.kept_bytes() + batch.kept_bytes()
+
+
+def _empty_pools() -> int:
+    """Free the buffers that are kept for reuse, and return their size."""
+    size_bytes = pooled_bytes()
+    buffer_pool.drop_all()
+    batch.drop_all()
+    return size_bytes

@@ -6,12 +6,11 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
 
+from kudu_servers.base.memory import pooled_bytes
 from kudu_servers.base.process_memory import Usage, resident_bytes
 from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Row, Sections, Site, paced
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage._native.base import buffer_pool
-from kudu_storage._native.wal import batch
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import TabletClosed
 from kudu_storage.rpc.server import ServerConnection
@@ -35,7 +34,7 @@ def memory_sections(site: Site, shared: Shared, replicas: Sequence[ReplicaView],
     buffers = {
         "Block cache": cache["bytes"], "Log caches": totals["log_cache_bytes"], "Scanners": scanner_bytes,
         "RPC buffers": sum(site.ask_each(lambda: _connections(site), lambda one: one.buffer_bytes)),
-        "Buffers kept for reuse": buffer_pool.kept_bytes() + batch.kept_bytes()}
+        "Buffers kept for reuse": pooled_bytes()}
     usage = None if memory.process is None else memory.process.usage()
     resident = resident_bytes() if usage is None else usage.resident
     parts = _parts(totals["unflushed_bytes"] - untouched_bytes, buffers, usage, resident)

@@ -84,7 +84,6 @@ cdef Batch* batch_new(size_t body_bytes) noexcept nogil:
 cdef void batch_drop(Batch* batch) noexcept nogil:
     cdef size_t size = batch.memory_bytes
     cdef Batch* excess = NULL
-    cdef Batch* next
     cdef int kind
     if batch.stored != NULL:
         free(batch.stored)
@@ -103,10 +102,15 @@ cdef void batch_drop(Batch* batch) noexcept nogil:
     KEPT.first[kind] = batch
     KEPT.kept_bytes += size
     pthread_mutex_unlock(&KEPT.mutex)
-    while excess != NULL:
-        next = excess.next
-        free(excess)
-        excess = next
+    _free_all(excess)
+
+
+cdef void _free_all(Batch* first) noexcept nogil:
+    cdef Batch* next
+    while first != NULL:
+        next = first.next
+        free(first)
+        first = next
 
 
 cdef Batch* _take_all() noexcept nogil:
@@ -131,3 +135,11 @@ def kept_bytes():
         return KEPT.kept_bytes
     finally:
         pthread_mutex_unlock(&KEPT.mutex)
+
+
+def drop_all():
+    """Free all that is kept."""
+    pthread_mutex_lock(&KEPT.mutex)
+    cdef Batch* kept = _take_all()
+    pthread_mutex_unlock(&KEPT.mutex)
+    _free_all(kept)

@@ -1,6 +1,9 @@
 """Masters and tablet servers, ours and real Kudu's, each on a host of its own. They stand in for the simulation's."""
 from __future__ import annotations
 
+import contextlib
+import http.client
+import json
 import signal
 import subprocess
 import sys
@@ -13,6 +16,7 @@ from soak.namespaces.network import SUBNET, Host, Network
 
 MASTER_COUNT, TSERVER_COUNT = 3, 4
 _PORTS = {"master": 7051, "tserver": 7050}
+_WEB_PORT = 8050
 # Caches and retention are small, so that a server reaches its steady state within minutes.
 _FLAGS = {
     "trusted_subnets": SUBNET, "webserver_enabled": False, "block_cache_capacity_mb": 8, "log_segment_size_mb": 1,
@@ -61,11 +65,22 @@ class Server:
             program = [sys.executable, "-m", "kudu_storage", self.kind, "run"]
         flags = {**self._cluster.flags_for(self.kind), "fs_wal_dir": self.root,
                  "rpc_bind_addresses": f"0.0.0.0:{_PORTS[self.kind]}"}
+        if self.is_spared:
+            flags |= {"webserver_enabled": True, "webserver_interface": "0.0.0.0", "webserver_port": _WEB_PORT}
         command = [*self.host.enter, *program, *(f"--{name}={value}" for name, value in flags.items())]
         with self.log_path.open("ab") as log:
             self.process = Process(command, env=self.kudu and self.kudu.environment(), stdin=subprocess.DEVNULL,
                                    stdout=log, stderr=log)
         self.should_run = True
+
+    def pooled_bytes(self) -> int:
+        """The buffers that a spared server keeps for reuse. Raises OSError while it is paused or cut off."""
+        if not self.is_spared:
+            return 0
+        with contextlib.closing(http.client.HTTPConnection(self.host.name, _WEB_PORT, timeout=5)) as connection:
+            connection.request("GET", "/memz?format=json")
+            parts = json.load(connection.getresponse())["parts"]
+        return next(part["size_bytes"] for part in parts if part["part"] == "Buffers kept for reuse")
 
     def end(self, signal_number: signal.Signals) -> None:
         """It stays down until start()."""

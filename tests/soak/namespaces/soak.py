@@ -64,7 +64,16 @@ def _report(samples: dict[Server, list[Usage]]) -> list[str]:
             # What the process of a restarted server uses depends on when it last started. Only its disk accumulates.
             growing += [f"{name} of {server}" for name in usage.growing(own)
                         if not server.kudu and (server.is_spared or name == "disk_mib")]
+        if len(own) < SAMPLE_COUNT / 4:
+            growing.append(f"perhaps {server}, which has only {len(own)} samples")
     return growing
+
+
+def _measure(server: Server) -> Usage | None:
+    try:
+        return usage.measure(server.process.pid, server.root, server.pooled_bytes())
+    except OSError:
+        return None
 
 
 class _Sampler:
@@ -74,6 +83,7 @@ class _Sampler:
         self._samples: dict[Server, list[Usage]] = {server: [] for server in cluster.servers}
         self._stopping = threading.Event()
         path = cluster.directory / "usage.csv"
+        self._has_finished = False
         self._thread = threading.Thread(target=self._run, args=(path, interval_s), daemon=True)
         self._thread.start()
 
@@ -83,11 +93,13 @@ class _Sampler:
             writer.writerow(["time", "server", *Usage._fields])
             while not self._stopping.wait(interval_s):
                 for server, own in self._samples.items():
-                    if server.should_run and (sample := usage.measure(server.process.pid, server.root)):
+                    if server.should_run and (sample := _measure(server)):
                         own.append(sample)
                         writer.writerow([time.strftime("%H:%M:%S"), server, *(round(value, 1) for value in sample)])
+        self._has_finished = True
 
     def stop(self) -> dict[Server, list[Usage]]:
         self._stopping.set()
         self._thread.join()
+        assert self._has_finished, "the sampler has failed; its error is in the timeline"
         return self._samples

@@ -8,7 +8,7 @@ import pytest
 
 from soak.namespaces.usage import MIB, Usage, growing, measure
 
-STEADY = Usage(memory_mib=100, descriptors=60, threads=12, disk_mib=50)
+STEADY = Usage(memory_mib=100, descriptors=60, threads=12, disk_mib=50, pooled_mib=30)
 
 
 @pytest.mark.parametrize("name", Usage._fields)
@@ -19,8 +19,12 @@ def test_a_figure_that_triples_during_a_run_is_growing(name: str) -> None:
 
 def test_warming_up_and_peaks_are_not_growth() -> None:
     warming_up = [STEADY._replace(memory_mib=2 * number) for number in range(50)]
-    peak = Usage(*(10 * value for value in STEADY))
+    peak = Usage(*(10 * value for value in STEADY))._replace(pooled_mib=60)
     assert growing([*warming_up, *[STEADY] * 40, *[peak] * 10]) == []
+
+
+def test_pools_may_grow_up_to_their_caps() -> None:
+    assert growing([STEADY._replace(pooled_mib=number) for number in range(70)]) == []
 
 
 def test_disk_usage_counts_blocks_and_not_holes(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
 import statistics
@@ -13,18 +14,22 @@ MIB = 1 << 20
 
 
 class Usage(NamedTuple):
+    """`memory_mib` does not include `pooled_mib`, the buffers that the server keeps for reuse."""
+
     memory_mib: float
     descriptors: float
     threads: float
     disk_mib: float
+    pooled_mib: float
 
 
 # From the third quarter of a run to the fourth, a flat figure grows by at most this share of itself plus SLACK.
 GROWTH_SHARE_MAX = 0.05
-SLACK = Usage(memory_mib=2, descriptors=5, threads=2, disk_mib=16)
+SLACK = Usage(memory_mib=2, descriptors=5, threads=2, disk_mib=16, pooled_mib=math.inf)
+POOLED_MIB_MAX = 64 + 8     # The pools of column blocks and of log batches may grow up to their caps.
 
 
-def measure(pid: int, root: Path) -> Usage | None:
+def measure(pid: int, root: Path, pooled_bytes: int = 0) -> Usage | None:
     """Memory is anonymous memory, resident or swapped, and disk is allocated blocks. None if the process has ended."""
     try:
         status = dict(re.findall(r"^(\w+):\s+(\d+)", Path(f"/proc/{pid}/status").read_text(), re.MULTILINE))
@@ -36,7 +41,9 @@ def measure(pid: int, root: Path) -> Usage | None:
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 block_count += os.lstat(os.path.join(directory, name)).st_blocks
-    return Usage(memory_kib / 1024, descriptors, int(status["Threads"]), block_count * 512 / MIB)
+    pooled_mib = pooled_bytes / MIB
+    return Usage(memory_kib / 1024 - pooled_mib, descriptors, int(status["Threads"]), block_count * 512 / MIB,
+                 pooled_mib)
 
 
 def quarters(samples: Sequence[Usage]) -> list[Usage]:
@@ -46,7 +53,8 @@ def quarters(samples: Sequence[Usage]) -> list[Usage]:
 
 
 def growing(samples: Sequence[Usage]) -> list[str]:
-    """The figures that are not flat in the second half of the samples."""
+    """The figures that are not flat in the second half of the samples, and the pools if they ever exceed their caps."""
     *_, third, fourth = quarters(samples)
-    return [name for name, before, after, slack in zip(Usage._fields, third, fourth, SLACK, strict=True)
-            if after > before * (1 + GROWTH_SHARE_MAX) + slack]
+    names = [name for name, before, after, slack in zip(Usage._fields, third, fourth, SLACK, strict=True)
+             if after > before * (1 + GROWTH_SHARE_MAX) + slack]
+    return names + ["pooled_mib"] * any(sample.pooled_mib > POOLED_MIB_MAX for sample in samples)
