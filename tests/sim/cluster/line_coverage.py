@@ -17,9 +17,7 @@ from pathlib import Path
 
 import coverage
 
-PACKAGES = ("kudu_servers/master", "kudu_servers/tserver", "kudu_servers/tablet_replica",
-            "kudu_storage/local_replica/replicated",
-            "kudu_storage/client/cluster")
+PACKAGES = ("consensus", "kudu_servers", "kudu_storage/local_replica/replicated", "kudu_storage/client/cluster")
 # By file, the pairs of lines between which control has passed.
 Arcs = Mapping[str, set[tuple[int, int]]]
 

@@ -11,6 +11,7 @@ import functools
 import mmap
 import pickle
 import random
+import socket
 from collections.abc import Callable, Iterator, Sequence
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -87,6 +88,8 @@ def _start_call(connection: ClientConnection, start_call: Callable[..., Call], m
         return start(on_done)
     note(f"{rule.fate}: {method.name} to {connection.peer_text}")
     journal.append("situation", rule.fate)
+    delay_s = options["timeout_s"] if rule.fate in (LOST_REQUEST, LOST_RESPONSE) else 2 * rule.hold_s
+    journal.append("message", (socket.gethostname(), now() + delay_s))
     if rule.fate in (LOST_RESPONSE, LATE_RESPONSE):
         return _withhold_response(connection, rule, start, on_done, connection._loop.time() + options["timeout_s"])
     return _withhold_request(connection, rule, functools.partial(start, on_done))

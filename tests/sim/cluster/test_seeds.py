@@ -22,6 +22,7 @@ from sim.cluster.timeline import readable
 from sim.mutate import BUILT
 
 pytestmark = pytest.mark.real_kernel
+SEED_COUNT = 15
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +32,7 @@ def runner() -> Iterator[Runner]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(tries(15)))
+@pytest.mark.parametrize("seed", range(tries(SEED_COUNT)))
 def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
     result = runner.run(draw_plan(seed))
     assert result.violation is None, "\n".join([*readable(result.timeline), f"python -m sim.cluster replay {seed}"])
@@ -52,6 +53,7 @@ def test_the_default_plans_have_every_action_and_setting() -> None:
     assert {step.action for plan in plans for step in plan.steps} == registry.ACTIONS.keys()
     for flag in ("encrypt_data_at_rest", "authz_policy_file", "log_archive_dir"):
         assert any(f"--{flag}=" in plan.describe() for plan in plans)
+    assert any("--encrypt_data_at_rest=True" in plan.describe() for plan in plans[:SEED_COUNT])
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ import math
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from sim.cluster import journal
 from sim.cluster.world import disturbances, now
 
 
@@ -30,6 +31,9 @@ class Trouble:
 
     def has_affected(self, since_s: float, host_names: Collection[str] | None = None) -> bool:
         """Whether a fault has been in effect since then, on one of these hosts if any are given."""
+        if any(end_s + self._recovery_s >= since_s and (host_names is None or caller in host_names)
+               for caller, end_s in journal.records("message")):
+            return True
         spans = [span for span in self._spans if span.end_s + self._recovery_s >= since_s]
         if host_names is None:
             return bool(spans)

@@ -6,6 +6,7 @@ import contextlib
 import os
 import random
 import re
+import sys
 import threading
 import time
 from collections import Counter
@@ -185,10 +186,9 @@ def _leaked_objects(server: Any) -> list[str]:
     master_count = 0 if isinstance(server, Master) else len(server.flags.items_of("tserver_master_addrs"))
     tasks = [code.co_qualname for code, count in codes.items() if (module := Path(code.co_filename).stem)
              not in _PERMANENT_TASK_MODULES or count > (master_count if module == "heartbeats" else 1)]
-    threads = [thread.name for thread in threading.enumerate() if not _PERMANENT_THREAD.match(thread.name)]
-    if not isinstance(server, Master) and server.flags["log_archive_dir"]:
-        # The archiver's threads are not the threading module's, which lists each for ever once it has logged a line.
-        threads = [name for name in threads if not name.startswith("Dummy-")]
+    # The threading module lists a thread that it has not started for ever, once that thread has logged a line.
+    threads = [thread.name for thread in threading.enumerate() if not _PERMANENT_THREAD.match(thread.name)
+               and thread.ident in sys._current_frames()]
     owner = server.catalog_manager if isinstance(server, Master) else server
     leaked = {"tasks": sorted(tasks), "threads": threads, "copy sessions": len(owner._source._sessions),
               "scanners": 0 if isinstance(server, Master) else len(server._scans._scanners)}

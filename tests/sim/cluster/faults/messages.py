@@ -8,7 +8,7 @@ from sim.cluster.faults.choices import log_uniform
 from sim.cluster.messages import FATES, LATE_RESPONSE, LOST_REQUEST, LOST_RESPONSE, Rule, disturbed_by
 from sim.cluster.registry import fault
 from sim.cluster.run import Run
-from sim.cluster.world import disturb, note
+from sim.cluster.world import note
 
 # The weights of the methods whose callers send them again, so that a server must expect them late and twice.
 _RETRIED = {"RequestConsensusVote": 5, "UpdateConsensus": 4, "Write": 5, "TSHeartbeat": 4, "Heartbeat": 1,
@@ -26,7 +26,6 @@ def disturb_messages(run: Run, rng: random.Random) -> None:
     rules = [_draw_rule(run, rng, method) for method in rng.choices([*weights], weights.values(), k=rng.randint(2, 4))]
     for rule in rules:
         note(f"from now on: {rule}")
-    disturb(None)
     with disturbed_by(rules):
         run.wait(run.plan.duration_s * rng.choice((0.2, 1, 1)))
     time.sleep(2 * max(rule.hold_s for rule in rules))

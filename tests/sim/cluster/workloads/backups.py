@@ -10,13 +10,12 @@ import kudu_storage.client as kudu
 from kudu_storage.backup import Backup, backup_table, restore_table
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.errors import CheckpointExpired, ClusterError
-from sim.cluster.admin import flag_of
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import Table
 from sim.cluster.registry import workload
 from sim.cluster.run import Run
 from sim.cluster.workloads import ddl
-from sim.cluster.workloads.excuses import clocks_were_right, has_had_faults
+from sim.cluster.workloads.excuses import clocks_were_right, has_had_faults, may_have_expired
 from sim.cluster.workloads.reading import check_rows
 from sim.cluster.workloads.users import User, connected
 from sim.cluster.workloads.writing import write_some
@@ -49,8 +48,7 @@ def _back_up(run: Run, handle: kudu.Table, root: Path, key: bytes | None, last: 
     try:
         return backup_table(handle, root, key=key, full=last is None)
     except CheckpointExpired:
-        age_s = now() - oldest_s + 2 * run.world.clock_error_s_max
-        if not 0 <= flag_of(run, "tserver", "tablet_history_max_age_sec") < age_s + 1:
+        if not may_have_expired(run, oldest_s):
             raise
         return last and (_back_up(run, handle, root, key, None) or last)
     except ClusterError as error:

@@ -14,13 +14,12 @@ import kudu_storage.client as kudu
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged
-from sim.cluster.admin import flag_of
 from sim.cluster.model.rows import Read
 from sim.cluster.model.tables import RANGE_WIDTH, Snapshot, Table
 from sim.cluster.registry import workload
 from sim.cluster.run import Run, Violation
 from sim.cluster.workloads import ddl
-from sim.cluster.workloads.excuses import clocks_were_right
+from sim.cluster.workloads.excuses import clocks_were_right, may_have_expired
 from sim.cluster.workloads.reading import check_rows, read_snapshot
 from sim.cluster.workloads.users import User, connected
 from sim.cluster.workloads.writing import write_some
@@ -50,8 +49,7 @@ def follow_changes(run: Run, rng: random.Random) -> None:
             except HistoryDiverged as error:        # no fault loses a committed operation
                 raise Violation(f"a change stream reports lost writes\n{table}: {error}") from None
             except CheckpointExpired as error:
-                age_s = now() - oldest_s + 2 * run.world.clock_error_s_max
-                if not 0 <= flag_of(run, "tserver", "tablet_history_max_age_sec") < age_s + 1:
+                if not may_have_expired(run, oldest_s):
                     raise Violation(f"a checkpoint expires within the history\n{table}: {error}") from None
                 run.counts["checkpoints that expired"] += 1
                 mirror.checkpoint = None

@@ -26,6 +26,12 @@ def clocks_were_right(run: Run) -> bool:
     return 2 * run.world.clock_error_s_max < AHEAD_US_MAX / 1e6
 
 
+def may_have_expired(run: Run, taken_s: float) -> bool:
+    """Whether a snapshot of that time may be older than the history, by some server's clock."""
+    age_s = now() - taken_s + 2 * run.world.clock_error_s_max
+    return 0 <= flag_of(run, "tserver", "tablet_history_max_age_sec") < age_s + 1
+
+
 class Call:
     """The circumstances of one client call, from which its errors are judged.
 
@@ -85,11 +91,9 @@ class Call:
         return None
 
     def _excuse_by_age(self, code: int, message: str) -> str | None:
-        if code == statuses.INVALID_ARGUMENT and "ancient history" in message:
-            age_s = now() - (self._snapshot_taken_s or self._began_s) + 2 * self._run.world.clock_error_s_max
-            if 0 <= flag_of(self._run, "tserver", "tablet_history_max_age_sec") < age_s + 1:
-                return "an expired snapshot"
-        return None
+        is_ancient = code == statuses.INVALID_ARGUMENT and "ancient history" in message
+        taken_s = self._snapshot_taken_s or self._began_s
+        return "an expired snapshot" if is_ancient and may_have_expired(self._run, taken_s) else None
 
     def _needed_hosts(self, message: str) -> set[str] | None:
         """The client, the masters, and all that have ever had the tablet that an error names. None if it names none."""
