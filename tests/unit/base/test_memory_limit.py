@@ -15,6 +15,8 @@ from kudu_servers.base.common_flags import COMMON_FLAGS
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import Usage
 from kudu_servers.tablet_replica.memory_gate import HOLD_S
+from kudu_storage import Log
+from kudu_storage._native.base import buffer_pool
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.limits import MIB
 from kudu_storage.process import machine_memory
@@ -25,6 +27,7 @@ from kudu_storage.tablet.scheduler import Scheduler
 LIMIT = 1000 * MIB
 TARGET = 930 * MIB
 CACHE = 100 * MIB
+RUN = memory.MemoryLimit._run
 
 
 class Server:
@@ -287,4 +290,26 @@ def test_a_scan_gets_what_the_block_cache_has_not_filled_and_the_cache_then_stay
                 server.limit._limit_block_cache(True)
                 assert cache.stats()["capacity_bytes"] == capacity_bytes
 
+    run(main())
+
+
+def test_an_idle_server_returns_its_pooled_buffers_to_the_kernel(tmp_path, monkeypatch):
+    async def in_thread(function, *arguments):
+        return function(*arguments)
+
+    async def main():
+        async with started():
+            await asyncio.sleep(30)
+            assert memory.pooled_bytes() >= 2 * MIB and not trims
+            await asyncio.sleep(300)
+            assert memory.pooled_bytes() == 0 and len(trims) == 1
+
+    trims = []
+    monkeypatch.setattr(memory.MemoryLimit, "_run", RUN)
+    monkeypatch.setattr(memory, "in_thread", in_thread)
+    monkeypatch.setattr(memory, "heap", SimpleNamespace(trim_malloc=lambda: trims.append(None)))
+    vars(memory.buffer_pool).update(kept_bytes=buffer_pool.kept_bytes, drop_all=buffer_pool.drop_all)
+    with Log.open(tmp_path, create=True) as log:
+        log.append(bytes(2 * MIB)).wait()
+    del log
     run(main())
