@@ -22,6 +22,7 @@ from sim.cluster.invariants import checking
 from sim.cluster.kernel import kernel
 
 _REMOVALS = (Change.REMOVED, Change.REMOVED_DIRECTORY)
+_FOOTER_BYTES_MAX = 30
 
 
 class _Promise(NamedTuple):
@@ -67,7 +68,8 @@ def _checked(promise: _Promise, function: Callable[..., Any]) -> Callable[..., A
         left, thread = _unsynced(path), kernel.journal_thread()
         own = [entry for entry in left - before if entry.thread == thread and entry.change not in promise.may_return]
         earlier = [entry for entry in left & before
-                   if entry.change == Change.CHANGED and entry.inode in inodes and not _cuts_off_zeros(entry)]
+                   if entry.change == Change.CHANGED and entry.inode in inodes and not _cuts_off_zeros(entry)
+                   and not _closes_segment_for_archive(first, entry)]
         with checking():
             assert not own and not earlier, f"{function.__qualname__} leaves changes unsynced: {(own + earlier)[:3]}"
         return result
@@ -78,6 +80,11 @@ def _checked(promise: _Promise, function: Callable[..., Any]) -> Callable[..., A
 def _cuts_off_zeros(entry: Entry) -> bool:
     """An idle log gives back its preallocated space without a sync, because nothing is lost if the zeros return."""
     return entry.offset + entry.size == entry.old_file_size and not entry.payload
+
+
+def _closes_segment_for_archive(owner: object, entry: Entry) -> bool:
+    """The archive's timeout may write a footer at any moment. Nobody waits for that sync, and no entry needs it."""
+    return isinstance(owner, KeptLog) and owner.log._archive is not None and entry.size <= _FOOTER_BYTES_MAX
 
 
 def _unsynced(path: Path) -> set[Entry]:

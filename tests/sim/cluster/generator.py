@@ -14,8 +14,10 @@ _MACHINES_SHARE = 0.25
 _MESSAGES_SHARE = 0.3
 _UNAIDED_SHARE = 0.25
 _CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
-_ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late")     # Their state outlives log GC.
-_WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses", "expire_ranges", "restrict_users")
+# Their state outlives log GC.
+_ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late", "write_alone")
+_WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses", "expire_ranges", "restrict_users",
+                 "interrupt_ddl")
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
@@ -29,6 +31,8 @@ def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
     else:
         duration_s = settings.heartbeat_s * rng.choice((30, 60, 120))
         steps = draw_steps(rng, duration_s, only)
+    if not only:
+        steps = _with_fault_in_turn(rng, seed, duration_s, steps)
     if not only and rng.random() < _MESSAGES_SHARE:
         steps = (Step(0, "disturb_messages", rng.getrandbits(32)), *steps)
     if not only and rng.random() < _UNAIDED_SHARE:
@@ -57,6 +61,15 @@ def _dense_steps(rng: random.Random, duration_s: float, only: Collection[str]) -
     workloads += [] if only else rng.sample(_ACROSS_RESTARTS, rng.randint(0, 2))
     crashes = [] if only else rng.choices(_CRASHES, k=rng.randint(2, 6))
     return _timed(rng, duration_s, workloads, [*crashes, *_draw_names(rng, _actions(True, only), rng.randint(2, 6))])
+
+
+def _with_fault_in_turn(rng: random.Random, seed: int, duration_s: float, steps: tuple[Step, ...]) -> tuple[Step, ...]:
+    """Consecutive seeds go through all faults, so that no search lacks a rare one. Plans without faults stay so."""
+    faults = _actions(True, ())
+    if not any(step.action in faults for step in steps):
+        return steps
+    added = Step(round(rng.uniform(0.05, 0.5) * duration_s, 3), faults[seed % len(faults)], rng.getrandbits(32))
+    return tuple(sorted((*steps, added), key=lambda step: step.at_s))
 
 
 def _unaided_steps(rng: random.Random, heartbeat_s: float) -> list[Step]:

@@ -4,14 +4,19 @@ This is FoundationDB's BUGGIFY from outside the product. A knob changes only how
 """
 from __future__ import annotations
 
+import functools
 import random
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from consensus.member import catch_up, driver
+from consensus.transport import peers
 from kudu_servers.base import replica_flags
-from kudu_servers.tablet_replica import machine
+from kudu_servers.tablet_copy import service as copy_service
+from kudu_servers.tablet_replica import decider, machine, proposer
+from kudu_servers.tserver import server
 from kudu_storage.client import arrow_writes, batcher
+from kudu_storage.client.cluster import tablets
 from kudu_storage.common.limits import KIB
 from kudu_storage.local_replica.copy import copied_files
 from kudu_storage.local_replica.replicated import recovery
@@ -72,16 +77,22 @@ def write_rows_max(value: int) -> None:
         _assign(module, "WRITE_ROWS_MAX", value)
 
 
-@_knob(1)
-def usage_report_bytes(value: int) -> None:
-    _assign(machine, "REPORT_EVERY_BYTES_MIN", value)
+def _constant(knob: str, module: object, name: str, *values: int) -> None:
+    _KNOBS[knob] = functools.partial(_assign, module, name), values
 
 
-@_knob(1)
-def tablet_copy_commit_bytes(value: int) -> None:
-    _assign(copied_files, "_COMMIT_BYTES", value)
+_constant("usage_report_bytes", machine, "REPORT_EVERY_BYTES_MIN", 1)
+_constant("tablet_copy_commit_bytes", copied_files, "_COMMIT_BYTES", 1)
+_constant("tablet_copy_superblock_bytes", copy_service, "_SUPERBLOCK_BYTES", 1)
+_constant("bootstrap_pending_bytes", recovery, "PENDING_BYTES_MAX", 1)
+_constant("undecided_bytes", decider, "QUEUED_BYTES_MAX", 200)
+_constant("decided_writes", decider, "ROUND_WRITES_MAX", 1, 2)
+_constant("decided_on_loop_bytes", decider, "SHORT_BYTES_MAX", 0)
+_constant("held_write_bytes", proposer, "HELD_BYTES_MAX", 0)
+_constant("early_request_bytes", peers, "EARLY_BYTES_MAX", 1)
+_constant("location_page_size", tablets, "_PAGE", 2)
 
 
-@_knob(1)
-def bootstrap_pending_bytes(value: int) -> None:
-    _assign(recovery, "PENDING_BYTES_MAX", value)
+@_knob(4 * KIB)
+def tablet_copy_chunk_bytes(value: int) -> None:
+    _assign(server, "CopyOptions", functools.partial(server.CopyOptions, piece_bytes=value))

@@ -30,7 +30,7 @@ HEALING_TIMEOUT_S = 300
 WORKLOADS_PER_MINUTE, FAULTS_PER_MINUTE = 8, 4
 # These check what our servers promise and Kudu's do not. See docs/differences.md.
 _NOT_WITH_KUDU = ("write_with_auto_incrementing_ids", "poll_replicas", "make_mistakes", "count_conditionally",
-                  "upsert_versions", "back_up_table")
+                  "upsert_versions", "back_up_table", "write_alone")
 _NUMBERS = itertools.count(1)       # a late request of one round must not find its table's name in the next
 
 

@@ -25,14 +25,14 @@ def set_clock(host: Host, error_s: float) -> None:
 
 
 @contextlib.contextmanager
-def far_off(run: Run, rng: random.Random, host: Host) -> Iterator[None]:
+def far_off(run: Run, rng: random.Random, host: Host, error_s: float = 0) -> Iterator[None]:
     """Only one server's clock at a time: two that agree cannot be told from right ones.
 
     A server with a one-replica tablet that finds neither a master nor its last timestamp at startup keeps the
     timestamps of its wrong clock until that time arrives (docs/internals/tserver.md). If it has warned of this, the
     time is skipped.
     """
-    error_s = rng.choice((1, 1, -1)) * rng.choice((rng.uniform(10, 60), log_uniform(rng, 60, 30 * DAY_S)))
+    error_s = error_s or rng.choice((1, 1, -1)) * rng.choice((rng.uniform(10, 60), log_uniform(rng, 60, 30 * DAY_S)))
     if any(abs(server.host.clock_error_s) > SKEW_S_MAX for server in run.cluster.servers):
         yield
         return

@@ -84,6 +84,24 @@ def empty_tserver(run: Run, rng: random.Random) -> None:
             _start_empty(run, rng, server)
 
 
+@fault(weight=1.5, loses_data=True)
+def corrupt_replica(run: Run, rng: random.Random) -> None:
+    """One of the files that bootstrap must read is corrupt when the server starts again."""
+    server = rng.choice(run.cluster.tservers)
+    with _when_fully_replicated(run, rng, [server]) as census:
+        hosted = [tablet_id for tablet_id, tablet in sorted(census.tablets.items())
+                  if census.uuid_of(server) in tablet.members] if census else []
+        for tablet_id in rng.sample(hosted, min(1, len(hosted))):
+            crash(run, rng, [server])
+            pattern = rng.choice(("tablet-meta/{}", "consensus-meta/{}", "wals/{}/wal-*[0-9]")).format(tablet_id)
+            for path in sorted((server.wal_disk.path / "kudu").glob(pattern))[:1]:
+                note(f"corrupt {path}")
+                with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:       # The disk may be full.
+                    file.write(rng.randbytes(16))
+            server.wal_disk.sync()
+            start_later(run, rng, [server])
+
+
 @fault(loses_data=True)
 def discard_replica(run: Run, rng: random.Random) -> None:
     """An operator who distrusts a replica deletes it, or overwrites it with a copy of the leader's."""

@@ -34,7 +34,7 @@ def _some_hosts(run: Run, rng: random.Random) -> list[Host]:
     return run.client_hosts if rng.random() < 0.25 else [server.host for server in some_servers(run, rng)]
 
 
-def _separate(run: Run, rng: random.Random, ones: list[Host], others: list[Host], duration_s: float) -> None:
+def separate(run: Run, rng: random.Random, ones: list[Host], others: list[Host], duration_s: float) -> None:
     """Drop the packets between two groups, sometimes in one direction only."""
     links = [(one, other) for one in ones for other in others if one is not other]
     back = [(other, one) for one, other in links]
@@ -56,7 +56,7 @@ def isolate(run: Run, rng: random.Random) -> None:
     if rng.random() < 0.5:
         others = [host for host in others if host not in run.client_hosts]
     wait_for_a_bad_moment(run, rng, [server])
-    _separate(run, rng, [server.host], others, outage_s(run, rng))
+    separate(run, rng, [server.host], others, outage_s(run, rng))
 
 
 @fault(weight=1.5)
@@ -65,12 +65,12 @@ def partition(run: Run, rng: random.Random) -> None:
     hosts = _all_hosts(run)
     hosts = rng.sample(hosts, len(hosts) - rng.choice((0, 0, 1, 2)))
     middle = rng.randint(1, len(hosts) - 1)
-    _separate(run, rng, hosts[:middle], hosts[middle:], outage_s(run, rng))
+    separate(run, rng, hosts[:middle], hosts[middle:], outage_s(run, rng))
 
 
 @fault()
 def cut_off_clients(run: Run, rng: random.Random) -> None:
-    _separate(run, rng, run.client_hosts, [server.host for server in some_servers(run, rng)], outage_s(run, rng))
+    separate(run, rng, run.client_hosts, [server.host for server in some_servers(run, rng)], outage_s(run, rng))
 
 
 @fault()
@@ -79,7 +79,7 @@ def flap_links(run: Run, rng: random.Random) -> None:
     for _ in range(rng.randint(3, 8)):
         host = one_server(run, rng).host
         others = [other for other in _all_hosts(run) if other is not host and rng.random() < 0.8]
-        _separate(run, rng, [host], others, run.plan.settings.heartbeat_s * rng.uniform(1, 6))
+        separate(run, rng, [host], others, run.plan.settings.heartbeat_s * rng.uniform(1, 6))
         if run.is_calm:
             break
 

@@ -17,7 +17,7 @@ _PAGES = {"master": ("history", "tables", "table", "tablet-servers", "masters", 
           "tserver": ("tablets", "tablet", "tablet-consensus-status", "log-anchors", "scans")}
 
 
-def _pick_tablet(run: Run, rng: random.Random) -> tuple[str, CatalogTablet, list[str]] | None:
+def pick_tablet(run: Run, rng: random.Random) -> tuple[str, CatalogTablet, list[str]] | None:
     """Wait for a tablet that has a leader. Also returns the tablet servers that have no replica of it."""
     while True:
         census = Census(run.cluster)
@@ -35,7 +35,7 @@ def _pick_tablet(run: Run, rng: random.Random) -> tuple[str, CatalogTablet, list
 def move_replicas(run: Run, rng: random.Random) -> None:
     """The operator may lose patience, and then leaves the move to the cluster."""
     for _ in range(rng.randint(1, 3)):
-        if run.is_calm or not (picked := _pick_tablet(run, rng)):
+        if run.is_calm or not (picked := pick_tablet(run, rng)):
             return
         tablet_id, tablet, others = picked
         if others:
@@ -47,7 +47,7 @@ def move_replicas(run: Run, rng: random.Random) -> None:
 def add_replica(run: Run, rng: random.Random) -> None:
     """The master evicts a replica again, because the tablet then has too many."""
     with holding_redundancy(run) as is_held:
-        if (picked := _pick_tablet(run, rng)) and picked[2]:
+        if (picked := pick_tablet(run, rng)) and picked[2]:
             # A voter without data must not be needed for a majority just when its server is retired or emptied.
             may_vote = is_held and not run.plan.settings.loses_data
             command(run, *_CHANGE, "add_replica", "MASTERS", picked[0], rng.choice(picked[2]),
@@ -57,7 +57,7 @@ def add_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def remove_replica(run: Run, rng: random.Random) -> None:
     """The master replaces it. Until then the tablet cannot afford to lose a disk."""
-    if not run.plan.settings.loses_data and (picked := _pick_tablet(run, rng)):
+    if not run.plan.settings.loses_data and (picked := pick_tablet(run, rng)):
         tablet_id, tablet, _ = picked
         command(run, *_CHANGE, "remove_replica", "MASTERS", tablet_id, rng.choice(tablet.members))
 
@@ -65,7 +65,7 @@ def remove_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def demote_replica(run: Run, rng: random.Random) -> None:
     """The operator promotes it again, unless the master has replaced it meanwhile."""
-    if run.plan.settings.loses_data or not (picked := _pick_tablet(run, rng)):
+    if run.plan.settings.loses_data or not (picked := pick_tablet(run, rng)):
         return
     tablet_id, tablet, _ = picked
     uuid = rng.choice(tablet.members)
@@ -91,13 +91,29 @@ def demote_replica(run: Run, rng: random.Random) -> None:
 @fault()
 def step_down_tablet_leaders(run: Run, rng: random.Random) -> None:
     for _ in range(rng.randint(1, 4)):
-        if not (picked := _pick_tablet(run, rng)):
+        if not (picked := pick_tablet(run, rng)):
             return
         tablet_id, tablet, _ = picked
         how = rng.choice(((), ("--abrupt",), (f"--new_leader_uuid={rng.choice(tablet.members)}",)))
         command(run, "tablet", "leader_step_down", "MASTERS", tablet_id, *how)
         if not run.wait(rng.uniform(0, 5) * run.plan.settings.heartbeat_s):
             return
+
+
+@fault(1.5)
+def contend_for_leadership(run: Run, rng: random.Random) -> None:
+    """Any replicas are asked in quick succession to run elections, to step down, or to hand over to any server."""
+    if not (picked := pick_tablet(run, rng)):
+        return
+    (tablet_id, tablet, others), servers = picked, Census(run.cluster).servers
+    for uuid in rng.choices([tablet.leader, *tablet.members], k=rng.randint(3, 10)):
+        successor = rng.choice([*tablet.members, *others]).encode()
+        method, how = rng.choice((("RunLeaderElection", {}), ("LeaderStepDown", {"mode": "ABRUPT"}),
+                                  ("LeaderStepDown", {"mode": "GRACEFUL", "new_leader_uuid": successor})))
+        if uuid in servers and run.wait(rng.choice((0, 0, rng.random())) * run.plan.settings.heartbeat_s):
+            note(f"{method} on {servers[uuid]}: {how}")
+            error_of(call_server, servers[uuid], CONSENSUS, method, dest_uuid=uuid.encode(),
+                     tablet_id=tablet_id.encode(), **how)
 
 
 @fault()
@@ -119,7 +135,7 @@ def change_replication_factor(run: Run, rng: random.Random) -> None:
     """The cluster never has fewer tablet servers than it began with."""
     settings = run.plan.settings
     for _ in range(rng.randint(1, 2)):
-        if not (picked := _pick_tablet(run, rng)):
+        if not (picked := pick_tablet(run, rng)):
             return
         tablet = picked[1]
         factors = [factor for factor in range(3 if settings.loses_data else 1, settings.tserver_count + 1, 2)
@@ -134,7 +150,7 @@ def change_replication_factor(run: Run, rng: random.Random) -> None:
 def configure_table(run: Run, rng: random.Random) -> None:
     """Each changes the version of the table's schema. Some values are mistakes."""
     for _ in range(rng.randint(1, 4)):
-        if not (picked := _pick_tablet(run, rng)):
+        if not (picked := pick_tablet(run, rng)):
             return
         name, values = rng.choice((("maintenance_priority", ("3", "", "high")), ("disable_compaction", ("true", "")),
                                    ("unknown", ("1",))))
@@ -147,8 +163,8 @@ def configure_table(run: Run, rng: random.Random) -> None:
 @fault()
 def inspect_cluster(run: Run, rng: random.Random) -> None:
     """Commands that change nothing. They may fail, but must not crash, whatever state they find."""
-    for _ in range(rng.randint(2, 6)):
-        if not (picked := _pick_tablet(run, rng)):
+    for _ in range(rng.randint(4, 12)):
+        if not (picked := pick_tablet(run, rng)):
             return
         tablet_id, name, server = picked[0], picked[1].table_name, rng.choice(run.cluster.tservers)
         command(run, *rng.choice((
@@ -161,7 +177,7 @@ def inspect_cluster(run: Run, rng: random.Random) -> None:
             ("tserver", "dump_memtrackers", server.address), ("tserver", "timestamp", server.address),
             ("cluster", "rebalance", "MASTERS", "--report_only", "--output_replica_distribution_details"),
             ("tserver", "decommission", "MASTERS", server.address, "--dry_run"))))
-        if not run.wait(rng.uniform(0, 10) * run.plan.settings.heartbeat_s):
+        if not run.wait(rng.uniform(0, 3) * run.plan.settings.heartbeat_s):
             return
 
 
@@ -169,7 +185,7 @@ def inspect_cluster(run: Run, rng: random.Random) -> None:
 def view_pages(run: Run, rng: random.Random) -> None:
     """No page may raise an exception, whatever state it finds."""
     for _ in range(rng.randint(2, 6)):
-        if not (picked := _pick_tablet(run, rng)):
+        if not (picked := pick_tablet(run, rng)):
             return
         for server in (rng.choice(run.cluster.masters), rng.choice(run.cluster.tservers)):
             for path in ("", *rng.sample(_PAGES[server.kind], 4)):
@@ -182,7 +198,7 @@ def view_pages(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def compare_checksums(run: Run, rng: random.Random) -> None:
     """Servers may be down, but the replicas that respond have the same rows at a snapshot."""
-    if _pick_tablet(run, rng):
+    if pick_tablet(run, rng):
         note("ksck --checksum_scan")
         _, output = run.cluster.command("cluster", "ksck", ",".join(run.cluster.master_addresses), "--checksum_scan",
                                         "--timeout_ms=10000", "--checksum_timeout_sec=30")

@@ -61,6 +61,16 @@ def rolling_restart(run: Run, rng: random.Random) -> None:
 
 
 @fault()
+def quiesce(run: Run, rng: random.Random) -> None:
+    """The server gives up its leaders and rejects new scans, until the operator has a change of mind."""
+    server = rng.choice(run.cluster.tservers)
+    command(run, "tserver", "quiesce", "start", server.address)
+    _pause(run, rng, 30)
+    insist(run, "stop quiescing",
+           lambda: server.is_running and command(run, "tserver", "quiesce", "stop", server.address))
+
+
+@fault()
 def maintenance_outage(run: Run, rng: random.Random) -> None:
     with run.claim(rng, run.cluster.tservers) as servers:
         for server in servers:

@@ -4,24 +4,56 @@ from __future__ import annotations
 import contextlib
 import random
 import time
+from collections.abc import Iterator
 
-from support.servers.timed_tables import DAY_MICROS, DAY_S, change_policy, create_timed, range_days, row_days, today
+from support.servers.timed_tables import DAY_MICROS, DAY_S, change_policy, create_timed, range_days, today
 
 from kudu_storage.common.times import utc_text
-from kudu_storage.errors import RowNotFound
+from kudu_storage.errors import KuduNotFound, RowNotFound
 from sim.cluster.admin import healing_time_s
-from sim.cluster.faults.clocks import pass_time
+from sim.cluster.faults.clocks import far_off, pass_time
 from sim.cluster.registry import fault
 from sim.cluster.run import Run, Violation
 from sim.cluster.workloads.users import User, connected
+from sim.cluster.world import EPOCH_S, now
+
+_POLICY_INTERVAL_S = 10
 
 
 class _TimedTable:
-    """It has one row for each day in `_written`. Its policy keeps one past day, and has ranges for one ahead."""
+    """It has one row for each day in `_written`."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: Run, rng: random.Random) -> None:
         self._run, self.name = run, f"timed{next(run.model.numbers)}"
+        self._ahead, self._keep, self._bucket_count = rng.choice((1, 1, 2)), rng.choice((1, 2)), rng.choice((0, 0, 2))
         self._written: set[int] = set()
+        self._start_error_s = 0.0
+
+    def create(self, user: User) -> None:
+        create_timed(user.client, self.name, replicas=3, buckets=self._bucket_count, unit="day", time_zone="UTC",
+                     ahead=self._ahead, keep=self._keep)
+        self._start_error_s = self._run.world.clock_error_s_max     # The retention clock starts at the master's time.
+
+    @contextlib.contextmanager
+    def paused(self, user: User) -> Iterator[None]:
+        change_policy(user.client, self.name, paused="true")
+        before = range_days(user.client, self.name)
+        yield
+        if (after := range_days(user.client, self.name)) != before:
+            raise Violation(f"a paused range policy changes ranges\n{self.name}: {before} became {after}")
+        change_policy(user.client, self.name, paused="false")
+
+    def check_rows(self, user: User) -> None:
+        table, expired = user.client.table(self.name), set()
+        for day in sorted(self._written):
+            with contextlib.suppress(KuduNotFound):     # The range may be dropped during the lookup.
+                if table.get(day * DAY_MICROS) is not None:
+                    continue
+            if day >= (EPOCH_S + now() + self._start_error_s) // DAY_S - self._keep:
+                raise Violation(f"a range policy drops rows early\n{self.name} lacks {day} on day {today()}")
+            expired.add(day)
+        self._written -= expired
+        self._run.counts["ranges that expired"] += len(expired)
 
     def write(self, user: User) -> None:
         table = user.client.table(self.name)
@@ -38,29 +70,30 @@ class _TimedTable:
             return
         if client.table(self.name).info.extra_configs.get("kudu_storage.ranges.paused") == "true":
             change_policy(client, self.name, paused="false")
-        run.eventually("a range policy adds no range",
-                       lambda: {today(), today() + 1} - set(range_days(client, self.name)), healing_time_s(run))
+        run.eventually("a range policy adds no range", lambda: set(range(today(), today() + self._ahead + 1))
+                       - set(range_days(client, self.name)), healing_time_s(run))
         change_policy(client, self.name, confirmed_time=utc_text(time.time()))
         run.eventually("a range policy keeps an expired range",
-                       lambda: [day for day in range_days(client, self.name) if day < today() - 1], healing_time_s(run))
-        lost = self._written - set(row_days(client.table(self.name)))
-        # The retention clock starts at the master's time.
-        if any(day >= (time.time() + run.world.clock_error_s_max) // DAY_S - 1 for day in lost):
-            raise Violation(f"a range policy drops rows early\n{self.name} lacks {sorted(lost)} on day {today()}")
-        run.counts["ranges that expired"] += len(lost)
+                       lambda: min(range_days(client, self.name)) < today() - self._keep, healing_time_s(run))
+        self.check_rows(user)
         client.delete_table(self.name)      # Otherwise later checks would see its tablets come and go.
 
 
 @fault(weight=2)
 def expire_ranges(run: Run, rng: random.Random) -> None:
-    table = _TimedTable(run)
+    table, heartbeat_s = _TimedTable(run, rng), run.plan.settings.heartbeat_s
     run.epilogues.append(table.check)
     with connected(run, rng) as user, user.call("using a table with a range policy").judged():
-        create_timed(user.client, table.name, replicas=3, unit="day", time_zone="UTC", ahead=1, keep=1)
-        for _ in range(rng.randint(1, 3)):
+        table.create(user)
+        for _ in range(rng.randint(1, 4)):
             table.write(user)
-            if rng.random() < 0.4:
-                change_policy(user.client, table.name, paused=rng.choice(("true", "false")))
-            pass_time(run, DAY_S * rng.uniform(0.5, 2.5))
-            if not run.wait(run.plan.settings.heartbeat_s * rng.uniform(2, 15)):
+            with table.paused(user) if rng.random() < 0.3 else contextlib.nullcontext():
+                if rng.random() < 0.25:
+                    with far_off(run, rng, rng.choice(run.cluster.masters).host, rng.uniform(3, 6) * DAY_S):
+                        time.sleep(_POLICY_INTERVAL_S + heartbeat_s)
+                else:
+                    pass_time(run, DAY_S * rng.uniform(0.5, 2.5))
+                run.wait(heartbeat_s * rng.uniform(2, 15))
+            table.check_rows(user)
+            if run.is_calm:
                 break

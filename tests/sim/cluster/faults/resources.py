@@ -39,6 +39,47 @@ def slowed(disks: list[Disk], sync_s: float) -> Iterator[None]:
         disk.set_sync_time(SYNC_S)
 
 
+@contextlib.contextmanager
+def short_of_space(run: Run, disks: list[Disk], free_bytes: int) -> Iterator[None]:
+    note(f"{names(disks)}: {free_bytes} bytes are free")
+    run.counts["disks filled"] += len(disks)
+    for disk in disks:
+        disk.free_bytes = free_bytes
+    yield
+    note(f"{names(disks)}: space is freed")
+    for disk in disks:
+        disk.clear_shortage()
+
+
+@contextlib.contextmanager
+def short_of_descriptors(rng: random.Random, servers: list[Server]) -> Iterator[None]:
+    processes = [server.process for server in servers if server.is_running]
+    for process in processes:
+        count = rng.choice((3, len(process.descriptors()) + rng.randint(0, 4))) if process.is_alive else 0
+        note(f"{process.host} may have {count} file descriptors")
+        process.limit_descriptors(count)
+    yield
+    note(f"{names(servers)}: file descriptors are available again")
+    for process in processes:
+        process.limit_descriptors()
+
+
+@contextlib.contextmanager
+def failing(run: Run, rng: random.Random, servers: list[Server], disks: list[Disk]) -> Iterator[None]:
+    """They keep their files. A server uses a failed data directory again only after a restart (docs/tserver.md)."""
+    note(f"I/O errors on {names(disks)}")
+    for disk in disks:
+        disk.set_error(errno.EIO)
+    yield
+    note(f"{names(disks)}: repaired")
+    for disk in disks:
+        disk.set_error(0)
+    for server in servers:
+        if any(disk in disks for disk in server.data_disks or [server.wal_disk]):
+            crash(run, rng, [server])
+            start(server)
+
+
 @fault()
 def slow_disks(run: Run, rng: random.Random) -> None:
     with slowed(_some_disks(rng, some_servers(run, rng)), run.plan.settings.heartbeat_s * log_uniform(rng, 0.05, 5)):
@@ -52,13 +93,8 @@ def fill_disks(run: Run, rng: random.Random) -> None:
     disks = _some_disks(rng, servers)
     free_bytes = rng.choice((0, 0, round(log_uniform(rng, 4096, MIB)), rng.randint(MIB, 8 * MIB)))
     wait_for_a_bad_moment(run, rng, servers)
-    note(f"{names(disks)}: {free_bytes} bytes are free")
-    for disk in disks:
-        disk.free_bytes = free_bytes
-    run.wait(2 * outage_s(run, rng))
-    note(f"{names(disks)}: space is freed")
-    for disk in disks:
-        disk.clear_shortage()
+    with short_of_space(run, disks, free_bytes):
+        run.wait(2 * outage_s(run, rng))
 
 
 @fault()
@@ -76,7 +112,7 @@ def reach_reserve(run: Run, rng: random.Random) -> None:
                 user.create_table()
             run.wait(run.plan.settings.heartbeat_s * rng.uniform(10, 60))
             after = Census(run.cluster).states.get(server)
-            if before and after and disk.free_bytes < reserved_bytes and not run.counts["fill_disks"]:
+            if before and after and disk.free_bytes < reserved_bytes and not run.counts["disks filled"]:
                 new = [name for name, one in after.replicas.items() if one.has_data and name not in before.replicas]
                 if new:
                     raise Violation(f"a server takes a new replica in spite of its reserved space\n{server}: {new}")
@@ -88,34 +124,17 @@ def reach_reserve(run: Run, rng: random.Random) -> None:
 def exhaust_descriptors(run: Run, rng: random.Random) -> None:
     servers = some_servers(run, rng)
     wait_for_a_bad_moment(run, rng, servers)
-    processes = [server.process for server in servers if server.is_running]
-    for process in processes:
-        count = rng.choice((3, len(process.descriptors()) + rng.randint(0, 4))) if process.is_alive else 0
-        note(f"{process.host} may have {count} file descriptors")
-        process.limit_descriptors(count)
-    run.wait(outage_s(run, rng))
-    note(f"{names(servers)}: file descriptors are available again")
-    for process in processes:
-        process.limit_descriptors()
+    with short_of_descriptors(rng, servers):
+        run.wait(outage_s(run, rng))
 
 
 @fault()
 def fail_disks(run: Run, rng: random.Random) -> None:
-    """They keep their files. A server uses a failed data directory again only after a restart (docs/tserver.md)."""
     with claim_some(run, rng) as servers:
         disks = _some_disks(rng, servers)
         wait_for_a_bad_moment(run, rng, servers)
-        note(f"I/O errors on {names(disks)}")
-        for disk in disks:
-            disk.set_error(errno.EIO)
-        run.wait(outage_s(run, rng))
-        note(f"{names(disks)}: repaired")
-        for disk in disks:
-            disk.set_error(0)
-        for server in servers:
-            if any(disk in disks for disk in server.data_disks or [server.wal_disk]):
-                crash(run, rng, [server])
-                start(server)
+        with failing(run, rng, servers, disks):
+            run.wait(outage_s(run, rng))
 
 
 @fault(tserver_flags=ARCHIVE_FLAGS)
