@@ -14,6 +14,7 @@ import pytest
 from click.testing import CliRunner, Result
 from support.files.copies import OPTIONS, QUICK, SOURCE, Writer, copy_until, filled, new_target, rows_checksum, serving
 from support.models.tablet_model import model_schema
+from support.waiting import until
 
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
@@ -376,6 +377,17 @@ def test_source_sessions_are_limited_in_number_and_expire(tmp_path: Path) -> Non
                     await remote.fetch(begun.session_id, segment(begun.sequences[0]), 0, 100)
                 assert (await remote.begin("b" * 32, tablet.tablet_id)).session_id != begun.session_id
                 await remote.close()
+        asyncio.run(run())
+
+
+def test_an_expired_session_releases_the_log(tmp_path: Path) -> None:
+    with filled(tmp_path / "a", rounds=1) as tablet:
+        async def run() -> None:
+            async with serving(tablet, options=SourceOptions(idle_s=0.05)) as source:
+                remote = RemoteSource(source.address, Patience())
+                await remote.begin("a" * 32, tablet.tablet_id)
+                await remote.close()
+                await until(lambda: all(anchor["kind"] != "copy" for anchor in tablet.stats()["anchors"]))
         asyncio.run(run())
 
 

@@ -43,6 +43,19 @@ def test_a_schema_change_stays_in_the_log_while_a_header_lacks_it(follower, reop
     assert [row[2] for row in follower.rows()] == list(range(14))
 
 
+def test_a_schema_change_stays_in_the_log_although_the_newest_header_has_it(follower):
+    follower.append(alter_request(WIDE, 1))
+    for key in range(14):
+        follower.append(inserts((key, "x" * 9000, key), schema=WIDE))
+        if key == 9:
+            follower.apply(6)
+    follower.store.maintenance.flush_memory()
+    follower.apply()
+    follower.store.kept.collect_log()
+    follower.open()
+    assert [row[2] for row in follower.rows()] == list(range(14))
+
+
 def test_opening_deletes_the_write_results_that_a_crash_left_unfinished(follower, tmp_path):
     unfinished = tmp_path / follower.store.log.path / ".kudu-storage.write-results.kudutmp.c6ae5e4b"
     unfinished.write_bytes(b"torn")

@@ -23,6 +23,7 @@ from support.waiting import in_loop, until
 
 from consensus.raft.inputs import StepDown
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
+from kudu_servers.tablet_replica.decider import ROUND_WRITES_MAX
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import MissingSegment, NoSpace, RemoteError, ServerTooBusy
 from kudu_storage.rpc.core.codes import RpcCode
@@ -327,3 +328,26 @@ async def test_a_flush_without_space_fails_its_replica_only_at_the_memory_limit(
             with pytest.raises(NoSpace):
                 await asyncio.to_thread(node.tablet._maintenance.run, Action("flush_memrowset", node.tablet.tablet_id))
             assert isinstance(node.tablet.failure, NoSpace) == is_full
+
+
+@in_loop
+async def test_a_replica_restarts_when_log_gc_has_left_only_its_last_operation(tmp_path):
+    async with group(tmp_path, 1) as (a,):
+        for key in range(4):
+            outcome(await a.write(inserts((key, "x" * 20_000))))
+        await a.flush_and_collect()
+        assert a.log.first_index == a.applied
+        await a.open()
+        assert [row[0] for row in a.rows()] == [0, 1, 2, 3]
+
+
+@in_loop
+async def test_an_atomic_write_is_decided_after_the_plain_write_just_before_it(tmp_path):
+    """Both queue behind a round that logs nothing, so only the plain write is unapplied when the next one begins."""
+    async with group(tmp_path, 1) as (a,):
+        unfit, atomic = inserts((0, "", 0), schema=wider(SCHEMA, "n")), inserts((1, "atomic"), (2, "atomic"))
+        for write in unfit, atomic:
+            write.MergeFromString(conditions_field({}, True))
+        outcome(await a.write(inserts((0, "first"))))
+        await asyncio.gather(*map(a.write, [*[unfit] * ROUND_WRITES_MAX, inserts((1, "plain")), atomic]))
+        assert a.rows() == [(0, "first"), (1, "plain")]

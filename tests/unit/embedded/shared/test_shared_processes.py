@@ -23,6 +23,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.embedded.shared import connection
+from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed
 
 pytestmark = pytest.mark.real_time
@@ -103,6 +104,29 @@ def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start,
     owner.join(WAIT_S)
     assert owner.exitcode == -signal.SIGKILL and user.numbers() == [7]
     user.opened.close()
+
+
+def test_a_write_is_repeated_if_another_has_taken_its_announced_index(tmp_path, start, monkeypatch):
+    def own():
+        send_numbers = connection.send_numbers
+        connection.send_numbers = lambda *arguments: die(send_numbers(*arguments))
+        with SharedTabletUser(tmp_path).opened:
+            is_open.set()
+            signal.pause()
+
+    def open_and_write(*arguments):
+        service = open_service(*arguments)
+        service.tablet.insert((8, "x"))
+        return service
+
+    is_open, open_service = FORK.Event(), TabletService.open
+    start(own)
+    assert is_open.wait(WAIT_S)
+    monkeypatch.setattr(TabletService, "open", open_and_write)
+    user = SharedTabletUser(tmp_path)
+    with user.opened:
+        user.write(7)
+        assert user.numbers() == [7, 8]
 
 
 @USERS
