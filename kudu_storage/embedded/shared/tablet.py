@@ -23,7 +23,7 @@ from kudu_storage.embedded.shared.tablet_log import TabletLog
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.embedded.transaction import Staging, abort_transactions
-from kudu_storage.errors import KuduStorageError, TabletClosed, Unsupported, WrongType
+from kudu_storage.errors import KuduStorageError, TabletClosed, TransactionAborted, Unsupported, WrongType
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.row_codec import RowOp
@@ -187,6 +187,10 @@ class SharedTablet(Tablet):
 
     def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
         with limited(seconds(timeout)):
+            while operations.is_atomic:
+                # A change of owner aborts the batch's transaction, which has then written nothing.
+                with contextlib.suppress(TransactionAborted):
+                    return super()._write_operations(operations, timeout)
             return super()._write_operations(operations, timeout)
 
     def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int,

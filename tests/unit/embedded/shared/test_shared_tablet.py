@@ -19,6 +19,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.changes import Checkpoint, Upserted
 from kudu_storage.embedded.shared import election, tablet_service
+from kudu_storage.embedded.shared.guest_transaction import GuestStaging
 from kudu_storage.errors import (
     DirectoryLocked,
     InvalidArgument,
@@ -278,6 +279,19 @@ def test_a_descending_scan_continues_with_the_next_owner(owner, guest, monkeypat
     owner.close()
     assert [*found, *rows] == [(f"person {number}",) for number in range(999, 299, -1)]
     assert [row[0] for row in guest.scanner().resume(scanner.position)] == list(range(299, -1, -1))
+
+
+def test_an_atomic_batch_is_repeated_with_the_next_owner(owner, guest, monkeypatch):
+    def commit_after_takeover(staging):
+        monkeypatch.undo()
+        owner.close()
+        staging.commit()
+
+    monkeypatch.setattr(GuestStaging, "commit", commit_after_takeover)
+    with guest.atomic_batch() as batch:
+        batch.insert({"id": 1})
+        batch.insert({"id": 2})
+    assert is_owner(guest) and guest.count() == 2
 
 
 def test_a_change_stream_continues_with_the_next_owner(owner, guest):

@@ -10,16 +10,23 @@ import threading
 import time
 import traceback
 
+import pytest
+from support.models.mirror import Mirror
+
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
+from kudu_storage.embedded.shared import log_service, tablet_service
 from kudu_storage.errors import (
     Collected,
+    ConditionFailed,
     LogClosed,
     OutcomeUnknown,
     RowErrors,
+    RowExists,
     RowsNotWritten,
     TabletClosed,
     TransactionAborted,
+    ViewOutdated,
     WaitTimeout,
 )
 from sim.cluster.processes import ProcessEnded
@@ -104,7 +111,10 @@ class User:
         began_s = began_s or now()
         try:
             yield
-        except Exception as error:
+        except ViewOutdated as error:
+            if "owner and its schema have changed" not in str(error):
+                self.events.add("failed", began_s, False, f"{self.name}: {traceback.format_exc()}")
+        except (Exception, pytest.fail.Exception) as error:
             if names and not isinstance(error, OutcomeUnknown):
                 self.events.add("refused", names)
             cause = error.__cause__ if isinstance(error, RowsNotWritten) else error
@@ -201,17 +211,21 @@ class LogUser(User):
 class TabletUser(User):
     """A write that is applied twice fails with RowExists. Some repeat one row, and only that one must be rejected."""
 
-    _acknowledged_name = _acknowledged_value = None
+    _acknowledged_name = _acknowledged_value = _counted = None
 
     @staticmethod
     def open(path, durability):
         builder = kudu.schema_builder()
         builder.add_column("name").type(kudu.string).nullable(False).primary_key()
         builder.add_column("filler", kudu.string)
-        return Tablet.open(path, create=builder.build(), shared=True, durability=durability)
+        builder.add_column("count", kudu.int64)
+        return Tablet.open(path, create=builder.build(), shared=True, durability=durability, allow_added_columns=True)
 
     def tasks(self):
-        return [*((self.insert, writer) for writer in WRITERS), (self.scan,), (self.overwrite,), (self.hold,)]
+        tablet_service._PART_BYTES = log_service._PART_BYTES = self.rng.choice([1, 1 << 20])
+        others = self.rng.sample([self.scan_slowly, self.follow_changes, self.read_log, self.add_column], 2)
+        return [*((self.insert, writer) for writer in WRITERS),
+                *((task,) for task in (self.scan, self.overwrite, self.hold, self.count, *others))]
 
     def insert(self, writer):
         if not self.writes:
@@ -259,6 +273,81 @@ class TabletUser(User):
         elif self.rng.random() < 0.3:
             self.events.add("asking", self.name)
             self.events.add("scanned", self.name, names_in(self.shared))
+
+    def count(self):
+        """Raise a row of its own in every conditional way. After an error, it begins with another row."""
+        if not self.writes:
+            return
+        tablet, counted, self._counted = self.shared, self._counted, None
+        key, count = counted or (f"{self.name} count {next(self._numbers)}", 0)
+        row = {"name": key, "count": count + 1}
+        match self.rng.randrange(5) if counted else None:
+            case None:
+                tablet.insert(row)
+            case 0:
+                assert tablet.increment(key, {"count": 1})["count"] == count + 1
+            case 1:
+                tablet.update(row, expect={"count": count})
+            case 2:
+                with pytest.raises(ConditionFailed) as raised:
+                    tablet.update(row, expect={"count": -1})
+                assert raised.value.current == {"count": count}
+                row["count"] = count
+            case 3:
+                with pytest.raises(RowExists), tablet.atomic_batch() as batch:
+                    batch.update(row)
+                    batch.insert(row)
+                row["count"] = count
+            case 4:
+                try:
+                    with tablet.transaction() as transaction:
+                        transaction.increment(key, {"count": 1})
+                        assert transaction.get(key)["count"] == count + 1
+                except TransactionAborted:
+                    row["count"] = count
+        assert tablet.get(key)["count"] == row["count"], "a conditional write is lost or applied twice"
+        self._counted = key, row["count"]
+
+    def scan_slowly(self):
+        """A scan keeps its snapshot, its order and its limit across takeovers."""
+        limit, descending = self.rng.randint(5, 30), self.rng.random() < 0.5
+        scanner = self.shared.scan(columns=["name"]).set_batch_rows(4).ordered(descending=descending).set_limit(limit)
+        before, found = names_in(self.shared), []
+        for name, in scanner:
+            if not found:
+                after = names_in(self.shared)
+            found.append(name)
+            time.sleep(0.02)
+        assert found == sorted({*before, *found}, reverse=descending)[:limit], "a scan skips or repeats rows"
+        assert not found or set(found) <= set(after), "a scan leaves its snapshot"
+
+    def follow_changes(self):
+        mirror = Mirror()
+        for _ in range(3):
+            before = names_in(self.shared)
+            with self.shared.changes(mirror.checkpoint, follow=False) as stream:
+                for event in stream:
+                    mirror.apply(event)
+                    self.rest()
+            assert set(before) <= {row[0] for row in mirror.rows()}, "a change stream misses rows"
+
+    def read_log(self):
+        """An anchor and a reader of the tablet's log outlast takeovers."""
+        log = self.shared.log
+        last = log.durable.index
+        if (first := max(log.first_index, last - 3)) <= last:
+            with contextlib.suppress(Collected), log.anchor(first, self.name):
+                for index, entry in zip(range(first, last + 1), log.read(first), strict=False):
+                    assert entry.index == index, "a reader of the log skips or repeats entries"
+                    self.rest()
+
+    def add_column(self):
+        if self.writes and self.rng.random() < 0.1:
+            name, alterer = f"{self.name}_{next(self._numbers)}", self.shared.new_table_alterer()
+            alterer.add_column(name, kudu.int64)
+            with contextlib.suppress(OutcomeUnknown):       # The owner has died meanwhile.
+                self.shared.alter(alterer)
+                assert name in self.shared.schema.names or self.is_closing.is_set()
 
 
 def names_in(tablet):
