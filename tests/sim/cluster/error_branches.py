@@ -3,7 +3,10 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
+import tomllib
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
 from typing import NamedTuple
 
 _OF_FAILURE = re.compile(r"error|fail|refus|reject|retry|again|back_?off|pause|expire|abort|warning", re.IGNORECASE)
@@ -34,3 +37,21 @@ def error_branches(node: ast.AST, function: str = "") -> Iterator[Branch]:
 def _handles_failure(statement: ast.stmt) -> bool:
     return isinstance(statement, ast.Raise) or (not hasattr(statement, "body") and any(
         isinstance(node, ast.Call) and _OF_FAILURE.search(ast.unparse(node.func)) for node in ast.walk(statement)))
+
+
+def report(root: Path, missed_lines: Mapping[str, Collection[int]]) -> Iterator[str]:
+    """The untaken branches that untaken.toml does not explain, and the number for each of its reasons."""
+    reasons = tomllib.loads(Path(__file__).with_name("untaken.toml").read_text())["reason"]
+    counts = Counter(dict.fromkeys(("A seed has taken it.", *(one["text"] for one in reasons)), 0))
+    for path, missed in missed_lines.items():
+        for branch in error_branches(ast.parse((root / path).read_text())):
+            text = f"{path} {branch.function}: {branch.condition}"
+            if branch.line not in missed:
+                counts["A seed has taken it."] += 1
+            elif reason := next((one for one in reasons if re.search("|".join(one["patterns"]), text)), None):
+                counts[reason["text"]] += 1
+            else:
+                counts["It is listed above."] += 1
+                yield f"never taken: {path}:{branch.line} {branch.function}: {branch.condition}"
+    yield f"Of {counts.total()} branches for errors and retries:"
+    yield from (f"{count:9} {reason}" for reason, count in counts.items())

@@ -9,7 +9,7 @@ from sim.cluster import registry
 from sim.cluster.plan import Plan, Step
 from sim.cluster.settings import draw_dense_settings, draw_settings, without_help
 
-_DENSE_SHARE = 0.6
+_KINDS = {"dense": 4, "gentle": 4, "broad": 2}
 _MACHINES_SHARE = 0.25
 _MESSAGES_SHARE = 0.3
 _UNAIDED_SHARE = 0.25
@@ -17,14 +17,19 @@ _CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
 # Their state outlives log GC.
 _ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late", "write_alone")
 _WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses", "expire_ranges", "restrict_users",
-                 "interrupt_ddl")
+                 "interrupt_ddl", "work_during_outage")
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
     """only: if it names workloads, no others are drawn; likewise for faults."""
     rng = random.Random(seed)
     settings = draw_settings(rng)
-    if rng.random() < _DENSE_SHARE:
+    [kind] = rng.choices([*_KINDS], _KINDS.values())
+    if kind == "gentle":
+        settings = replace(draw_dense_settings(rng, settings), outage_heartbeats_max=rng.choice((5, 30)))
+        duration_s = settings.heartbeat_s * 40
+        steps = _gentle_steps(rng, duration_s, only)
+    elif kind == "dense":
         settings = draw_dense_settings(rng, settings)
         duration_s = settings.heartbeat_s * rng.choice((20, 40))
         steps = _dense_steps(rng, duration_s, only)
@@ -63,6 +68,14 @@ def _dense_steps(rng: random.Random, duration_s: float, only: Collection[str]) -
     return _timed(rng, duration_s, workloads, [*crashes, *_draw_names(rng, _actions(True, only), rng.randint(2, 6))])
 
 
+def _gentle_steps(rng: random.Random, duration_s: float, only: Collection[str]) -> tuple[Step, ...]:
+    """Few faults, so that the workloads get far, and no later restart clears what an earlier fault has left stuck."""
+    registry.load()
+    workloads, faults = (_by_weight(rng, _actions(are_faults, only)) for are_faults in (False, True))
+    steps = _timed(rng, duration_s, workloads[:4], faults[:1] * rng.randint(1, 2))
+    return (Step(0, "break_connections", rng.getrandbits(32)),) * (not only and rng.random() < 0.5) + steps
+
+
 def _with_fault_in_turn(rng: random.Random, seed: int, duration_s: float, steps: tuple[Step, ...]) -> tuple[Step, ...]:
     """Consecutive seeds go through all faults, so that no search lacks a rare one. Plans without faults stay so."""
     faults = _actions(True, ())
@@ -93,8 +106,11 @@ def _actions(are_faults: bool, only: Collection[str]) -> list[str]:
     return [name for name in known if name in only] or known
 
 
+def _by_weight(rng: random.Random, actions: list[str]) -> list[str]:
+    return sorted(actions, key=lambda name: rng.expovariate(registry.ACTIONS[name].weight))
+
+
 def _draw_names(rng: random.Random, actions: list[str], count: int) -> list[str]:
     """Small subsets are as likely as large ones, because some bugs need one action several times."""
-    by_weight = sorted(actions, key=lambda name: rng.expovariate(registry.ACTIONS[name].weight))
-    subset = by_weight[:round(len(actions) ** rng.uniform(0.2, 1))]
+    subset = _by_weight(rng, actions)[:round(len(actions) ** rng.uniform(0.2, 1))]
     return rng.choices(subset, [registry.ACTIONS[name].weight ** 0.5 for name in subset], k=count)

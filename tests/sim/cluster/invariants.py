@@ -24,11 +24,13 @@ from consensus.raft.state import State
 from kudu_servers.master.leader.catalog import Tablet
 from kudu_servers.master.leader.replica_tasks import ReplicaTasks
 from kudu_servers.master.rules.replication import Health
+from kudu_servers.tablet_manager.replica import ManagedReplica
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
+from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError, InternalError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.local_replica.replicated.log_retention import KeptLog
+from kudu_storage.local_replica.replicated.log_retention import PEERS_OWNER, KeptLog
 from sim.cluster import journal
 from sim.cluster.kernel import kernel
 from sim.cluster.model.raft_history import ReplicaState
@@ -36,6 +38,7 @@ from sim.cluster.processes import INVARIANT_STATUS
 from sim.cluster.world import note
 
 _recorded: weakref.WeakKeyDictionary[Member, ReplicaState] = weakref.WeakKeyDictionary()
+_segments: weakref.WeakKeyDictionary[KeptLog, Any] = weakref.WeakKeyDictionary()
 
 
 @contextlib.contextmanager
@@ -76,6 +79,8 @@ def install() -> None:
     after(Tombstone, "_vote", _check_tombstone)
     after(ReplicaMaintenance, "run", _check_storage)
     after(KeptLog, "_oldest_for_peers", _check_retention)
+    after(KeptLog, "move_anchors", _check_peers_anchor)
+    after(ManagedReplica, "fail", _record_failure)
     after(KeptLog, "collect_log", _record_collected)
     after(ReplicaTasks, "_next_change", _check_config_change)
     after(ReplicaTasks, "create", _check_new_tablet)
@@ -125,6 +130,19 @@ def _check_storage(_: bool, maintenance: ReplicaMaintenance, *__: object) -> Non
 def _check_retention(oldest_index: int, kept: KeptLog) -> None:
     """log_retention.K3: the operations for lagging peers begin where a segment ends."""
     assert oldest_index - 1 in {0, *(facts.last_index for facts in kept.log.segments())}, "peers lose a kept segment"
+
+
+def _check_peers_anchor(_: None, kept: KeptLog) -> None:
+    """--log_max_segments_to_retain. Segments may have been added since the anchor was moved, but not before that."""
+    earlier, _segments[kept] = _segments.get(kept, ()), kept.log.segments()
+    if (anchor := kept._anchors.get(PEERS_OWNER)) is not None:
+        held = [facts for facts in earlier if (facts.last_index or 0) >= anchor.index]
+        assert len(held) <= kept.segments_max + 1, "too many segments are kept for peers"
+
+
+def _record_failure(_: None, __: ManagedReplica, error: BaseException) -> None:
+    is_of_machine = is_shortage(error) or (isinstance(error, OSError) and not isinstance(error, NotFound))
+    journal.append("failure", (socket.gethostname(), type(error).__name__, str(error), is_of_machine))
 
 
 def _record_collected(freed_bytes: int, kept: KeptLog) -> None:

@@ -17,6 +17,8 @@ from pathlib import Path
 
 import coverage
 
+from sim.cluster import error_branches
+
 PACKAGES = ("consensus", "kudu_servers", "kudu_storage/local_replica/replicated", "kudu_storage/client/cluster")
 # By file, the pairs of lines between which control has passed.
 Arcs = Mapping[str, set[tuple[int, int]]]
@@ -55,7 +57,7 @@ def saved_arcs(directory: Path) -> Arcs:
 
 
 def report(arcs: Arcs) -> Iterator[str]:
-    """The functions that were never reached and the lines missed in the others, then a table of the packages."""
+    """The functions that were never reached and the branches for errors that were never taken, then a table."""
     files, totals = _analyze(arcs), defaultdict(Counter)
     for name, file in files.items():
         for total in (next(package for package in PACKAGES if name.startswith(f"{package}/")), "all"):
@@ -63,16 +65,15 @@ def report(arcs: Arcs) -> Iterator[str]:
         functions = file["functions"].items()
         if unreached := [function for function, it in functions if it["missing_lines"] and not it["executed_lines"]]:
             yield f"{name}: never reached: {', '.join(unreached)}"
-        if missed := sorted(line for _, it in functions if it["executed_lines"] for line in it["missing_lines"]):
-            yield f"{name}: other lines missed: {' '.join(map(str, missed))}"
-    native = sorted(f"{package}/{path.name.partition('.')[0]}" for package in PACKAGES
-                    for path in (_ROOT / package).glob("*.so"))
+    yield from error_branches.report(_ROOT, {name: file["missing_lines"] for name, file in files.items()})
+    native = sorted(str(path.relative_to(_ROOT)).partition(".")[0] for package in PACKAGES
+                    for path in (_ROOT / package).rglob("*.so"))
     yield f"Cython modules, which are not measured: {', '.join(native)}"
-    yield f"{'':30}{'lines':>16}{'branches':>16}"
+    yield f"{'':40}{'lines':>16}{'branches':>16}"
     for name in (*PACKAGES, "all"):
         total = totals[name]
         shares = ((total["covered_lines"], total["num_statements"]), (total["covered_branches"], total["num_branches"]))
-        yield f"{name:30}" + "".join(f"{f'{covered / count:.0%} of {count}':>16}" for covered, count in shares)
+        yield f"{name:40}" + "".join(f"{f'{covered / count:.0%} of {count}':>16}" for covered, count in shares)
 
 
 def _analyze(arcs: Arcs) -> dict[str, dict]:

@@ -1,4 +1,4 @@
-"""Delays, drops or duplicates single requests and responses of chosen RPCs, while their connections go on working.
+"""Delays, drops or duplicates single requests and responses of chosen RPCs, or breaks their connections.
 
 It acts at the caller's end of a connection, so TLS is no obstacle. The RPC stays in flight there, and times out, fails
 and can be cancelled as usual. faults/messages.py draws the rules.
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import functools
 import mmap
 import pickle
@@ -24,7 +25,8 @@ from sim.cluster.world import LATENCY_S, note, now
 
 LOST_REQUEST, LATE_REQUEST, REPEATED_REQUEST = "a request is lost", "a request is late", "a request is repeated"
 LOST_RESPONSE, LATE_RESPONSE = "a response is lost", "a response is late"
-FATES = (LOST_REQUEST, LATE_REQUEST, REPEATED_REQUEST, LOST_RESPONSE, LATE_RESPONSE)
+BROKEN_CONNECTION = "a connection breaks before the response"
+FATES = (LOST_REQUEST, LATE_REQUEST, REPEATED_REQUEST, LOST_RESPONSE, LATE_RESPONSE, BROKEN_CONNECTION)
 
 
 class Rule(NamedTuple):
@@ -90,7 +92,7 @@ def _start_call(connection: ClientConnection, start_call: Callable[..., Call], m
     journal.append("situation", rule.fate)
     delay_s = options["timeout_s"] if rule.fate in (LOST_REQUEST, LOST_RESPONSE) else 2 * rule.hold_s
     journal.append("message", (socket.gethostname(), now() + delay_s))
-    if rule.fate in (LOST_RESPONSE, LATE_RESPONSE):
+    if rule.fate in (LOST_RESPONSE, LATE_RESPONSE, BROKEN_CONNECTION):
         return _withhold_response(connection, rule, start, on_done, connection._loop.time() + options["timeout_s"])
     return _withhold_request(connection, rule, functools.partial(start, on_done))
 
@@ -126,6 +128,8 @@ def _withhold_response(connection: ClientConnection, rule: Rule, start: Callable
         connection._deadlines.add(call.call_id, deadline)
         if rule.fate == LATE_RESPONSE:
             _hold(connection._loop, rule, functools.partial(connection._on_outcome, call.call_id, outcome))
+        elif rule.fate == BROKEN_CONNECTION:
+            connection._loop.call_soon(connection._link.abort, ConnectionResetError(errno.ECONNRESET, "Reset"))
 
     was_withheld = False
     call = start(intercept)

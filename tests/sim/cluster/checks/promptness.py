@@ -43,7 +43,9 @@ def _within(seconds: float, what: str) -> Iterator[None]:
 @check(order=46)
 def healthy_cluster_is_prompt_and_quiet(run: Run) -> None:
     rebalances = any(flag_of(run, "master", f"auto_{what}rebalancing_enabled") for what in ("", "leader_"))
-    if run.plan.settings.stall_s > _STALL_S_MAX or rebalances or not clocks_were_right(run):
+    rejects = all(flag_of(run, "tserver", f"tserver_{name}")
+                  for name in ("enforce_access_control", "inject_invalid_authz_token_ratio"))
+    if run.plan.settings.stall_s > _STALL_S_MAX or rebalances or rejects or not clocks_were_right(run):
         return
     for one, other in itertools.combinations(run.cluster.servers, 2):       # A fault may have left an idle one silent.
         run.world.reset_connections(one.host, other.host)

@@ -12,13 +12,14 @@ from collections.abc import Iterator
 from consensus.raft.progress import Health
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, holding_redundancy, insist
+from sim.cluster.checks.healing import cluster_heals
 from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import names, outage_s, wait_for_a_bad_moment
 from sim.cluster.faults.processes import crash, interrupt_startup, start, start_later
 from sim.cluster.faults.resources import slowed
 from sim.cluster.registry import fault
 from sim.cluster.replication import Census
-from sim.cluster.run import Run
+from sim.cluster.run import Run, Violation
 from sim.cluster.world import Disk, note
 
 
@@ -100,6 +101,20 @@ def corrupt_replica(run: Run, rng: random.Random) -> None:
                     file.write(rng.randbytes(16))
             server.wal_disk.sync()
             start_later(run, rng, [server])
+            if pattern.startswith("tablet-meta"):
+                run.epilogues.append(lambda _: _delete_orphaned_blocks(run, server))
+
+
+def _delete_orphaned_blocks(run: Run, server: Server) -> None:
+    """The blocks of an unreadable superblock stay until an operator does this (docs/reference/servers.md)."""
+    if server in run.cluster.tservers:
+        server.stop()
+        status, output = run.cluster.command("fs", "check", "--repair", "--force", *server.directory_flags(),
+                                             host=server.host)
+        if status:
+            raise Violation(f"fs check does not repair a server after a corrupt superblock\n{server}: {output}")
+        server.start()
+        cluster_heals(run)
 
 
 @fault(loses_data=True)

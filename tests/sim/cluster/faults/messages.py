@@ -5,7 +5,15 @@ import random
 import time
 
 from sim.cluster.faults.choices import log_uniform
-from sim.cluster.messages import FATES, LATE_RESPONSE, LOST_REQUEST, LOST_RESPONSE, Rule, disturbed_by
+from sim.cluster.messages import (
+    BROKEN_CONNECTION,
+    FATES,
+    LATE_RESPONSE,
+    LOST_REQUEST,
+    LOST_RESPONSE,
+    Rule,
+    disturbed_by,
+)
 from sim.cluster.registry import fault
 from sim.cluster.run import Run
 from sim.cluster.world import note
@@ -30,6 +38,14 @@ def disturb_messages(run: Run, rng: random.Random) -> None:
         run.wait(run.plan.duration_s * rng.choice((0.2, 1, 1)))
     time.sleep(2 * max(rule.hold_s for rule in rules))
     run.wait(_RPC_TIMEOUT_S)
+
+
+@fault()
+def break_connections(run: Run, rng: random.Random) -> None:
+    """Requests are executed, but not answered. Their callers retry at once, so a short plan has many retries."""
+    methods = ["Write", *rng.sample([*_RETRIED, *_OTHERS], 4)]
+    with disturbed_by([Rule(method, BROKEN_CONNECTION, rng.choice((0.05, 0.2)), None, 0) for method in methods]):
+        run.wait(run.plan.duration_s)
 
 
 def _draw_rule(run: Run, rng: random.Random, method: str) -> Rule:

@@ -16,6 +16,6 @@ def count_conditionally(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user, user.call("using a counter").judged():
         table, counter = create_table(user.client, f"counter{next(run.model.numbers)}", COLUMNS, replicas=3), Counter()
         if not errors_of(table, table.new_insert({"id": 0, "n": 0})):
-            with counter.running([table] * 3, pause_s=run.plan.duration_s / 8):
+            with counter.running([table] * rng.choice((3, 6)), pause_s=run.plan.duration_s / 8):
                 run.wait(run.plan.duration_s)
             run.epilogues.append(lambda later: counter.check(later.client.table(table.name)))

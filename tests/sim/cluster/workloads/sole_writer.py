@@ -62,14 +62,18 @@ class _OwnTable:
         self._uncertain: set[int] = set()       # the keys of the call in flight
         self._mirror, self._mirrored_s = Mirror(), now()
         partitioning = kudu.Partitioning().set_range_partition_columns("id").add_range_partition(*_bounds(range(3)))
+        self._is_hashed = user.rng.random() < 0.3
+        if self._is_hashed:
+            partitioning.add_hash_partitions("id", 2)
         schema = schema_of({"id": "int64 key", "n": "int64", "note": "string"})
         user.client.create_table(self._name, schema, partitioning, n_replicas=3)
         self._table = user.client.table(self._name)
+        weights = {self._write: 6, self._increment: 2, self._alter_ranges: 2, self._write_during_alteration: 1,
+                   self._follow: 3, lambda: self.check(user): 2}
+        self._steps = {step: weight * user.rng.choice((0.3, 1, 3)) for step, weight in weights.items()}
 
     def step(self) -> None:
-        steps = {self._write: 8, self._increment: 3, self._alter_ranges: 2, self._write_during_alteration: 1,
-                 self._follow: 3, lambda: self.check(self._user): 2}
-        self._rng.choices([*steps], steps.values())[0]()
+        self._rng.choices([*self._steps], self._steps.values())[0]()
         self._uncertain = set()
         self._user.run.acknowledged.set()
 
@@ -90,6 +94,7 @@ class _OwnTable:
     def _write(self) -> None:
         is_atomic, rows = self._rng.random() < 0.3, dict(self._rows)
         keys = self._rng.choice(self._ranges) if is_atomic or self._rng.random() < 0.7 else _KEYS
+        keys = keys[:1] if is_atomic and self._is_hashed else keys
         rows_max = min(6, self._user.run.plan.settings.knobs.get("write_rows_max", 6)) if is_atomic else 6
         writes = [self._draw_write(keys) for _ in range(self._rng.randint(1, rows_max))]
         operations = [write.operation(self._table) for write in writes]
@@ -150,7 +155,11 @@ class _OwnTable:
             free = [range(lower, last + 1) for lower in _KEYS for last in _KEYS[lower:]
                     if not any(map(self._covers, range(lower, last + 1)))]
             self._ranges.append(dropped if dropped and rng.random() < 0.5 else rng.choice(free))
-            alterer.add_range_partition(*_bounds(self._ranges[-1], rng))
+            bounds = _bounds(self._ranges[-1], rng)
+            if self._is_hashed and rng.random() < 0.5:
+                alterer.add_custom_range_partition(kudu.RangePartition(*bounds).add_hash_partitions("id", 2, seed=1))
+            else:
+                alterer.add_range_partition(*bounds)
         note(f"{self._name} loses {dropped}, and then has {self._ranges}")
         self._uncertain = set(dropped)
         self._user.run.ddl_begins.set()
@@ -164,6 +173,8 @@ class _OwnTable:
             with self._table.changes(self._mirror.checkpoint, follow=False) as stream:
                 for event in islice(stream, count):
                     note(f"the stream of {self._name} has {type(self._mirror.apply(event)).__name__}")
+                    if count is not None and self._rng.random() < 0.2:
+                        self._rng.choice((self._write, self._alter_ranges))()
         except CheckpointExpired:
             if not may_have_expired(run, self._mirrored_s):
                 raise
@@ -192,7 +203,7 @@ def _bounds(keys: range, rng: random.Random | None = None) -> tuple[Any, ...]:
     return {"id": keys.start}, {"id": keys.stop}
 
 
-@workload(weight=3)
+@workload(weight=5)
 def write_alone(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user, user.call("using a table alone").judged(), suppress(_AlterationUnknown):
         table = _OwnTable(user)

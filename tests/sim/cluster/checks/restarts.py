@@ -1,0 +1,44 @@
+"""Every replica can start from its own files. Re-replication would otherwise hide that one cannot."""
+from __future__ import annotations
+
+import random
+
+from sim.cluster import journal
+from sim.cluster.checks.healing import cluster_heals
+from sim.cluster.faults.processes import crash, start
+from sim.cluster.registry import check
+from sim.cluster.run import Run, Violation
+
+_SHARE = 0.25
+
+
+def _crash_all(run: Run, when: str) -> None:
+    rng = random.Random(f"{when} {run.plan.seed}")
+    if rng.random() < _SHARE:
+        crash(run, rng, run.cluster.servers, cuts_power=rng.random() < 0.5)
+        for server in run.cluster.servers:
+            start(server)
+        cluster_heals(run)
+
+
+@check(order=19)
+def cluster_heals_after_a_crash(run: Run) -> None:
+    """The checks of data follow."""
+    _crash_all(run, "before idling")
+
+
+@check(order=600)
+def cluster_heals_after_log_gc_and_a_crash(run: Run) -> None:
+    _crash_all(run, "after idling")
+
+
+@check(order=2)
+def replicas_fail_only_for_a_reason(run: Run) -> None:
+    for host, kind, text, is_of_machine in journal.records("failure"):
+        # A replica whose deletion on a full disk was interrupted has lost its log (tablet_manager/files.py).
+        is_half_deleted = run.counts["disks filled"] and kind == "MissingSegment"
+        if not is_of_machine and not is_half_deleted and not run.counts["losses of data"]:
+            raise Violation(f"a replica fails with {kind} although no file was lost or corrupted\n{host}: {text}")
+
+
+check(order=1000)(replicas_fail_only_for_a_reason)
