@@ -20,6 +20,7 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_servers.commands.tablet_copy import copy_from_remote
 from kudu_servers.tablet_copy import CopyOptions, CopyReport, FolderCopier, SourceOptions, copy_tablet, service
+from kudu_servers.tablet_copy.client import CopyProgress
 from kudu_servers.tablet_copy.local import copy_local_tablet
 from kudu_servers.tablet_copy.remote import Patience, RemoteSource
 from kudu_storage import Log, Tablet
@@ -251,6 +252,24 @@ def test_a_session_that_the_source_lost_is_restarted_and_keeps_complete_files(tm
                 source.spoil = forget
                 report = await copy_tablet(tablet.tablet_id, source.address, roots, options=QUICK)
                 assert report.sessions > 1 and report.files_kept > 0
+        asyncio.run(run())
+        checksum = tablet.checksum()
+    check_whole(roots, tablet, checksum)
+
+
+def test_a_new_session_fetches_a_segment_again_that_has_grown_since_the_lost_one(tmp_path: Path) -> None:
+    roots, writer = new_target(tmp_path / "b"), Writer()
+    with filled(tmp_path / "a", writer) as tablet:
+        async def run() -> None:
+            async with serving(tablet) as source:
+                def write_and_forget(progress: CopyProgress) -> None:
+                    if progress.files_done == progress.files_total - 1 and source.calls["BeginTabletCopySession"] == 1:
+                        writer.write(tablet, 2)
+                        source.service._sessions.clear()
+
+                report = await copy_tablet(tablet.tablet_id, source.address, roots,
+                                           options=CopyOptions(files_at_once=1), progress=write_and_forget)
+                assert report.sessions == 2
         asyncio.run(run())
         checksum = tablet.checksum()
     check_whole(roots, tablet, checksum)

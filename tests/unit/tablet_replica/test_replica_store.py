@@ -204,3 +204,17 @@ def test_responses_that_a_client_has_acknowledged_are_dropped(follower):
     follower.apply()
     ((_, stale_below, _, responses),) = follower.store.results.remembered()
     assert stale_below == 96 and {96, 97, 98, 99} <= responses.keys() and len(responses) < 10
+
+
+def test_log_gc_keeps_the_oldest_unflushed_write_wherever_it_is_in_its_segment(follower):
+    count = 0
+    for flushed_count in range(1, 5):
+        for number in range(flushed_count + 4):
+            if number == flushed_count:
+                follower.store.maintenance.flush_memory()
+            follower.append(inserts((count, "x" * 9000)))
+            follower.apply()
+            count += 1
+        follower.store.kept.collect_log()
+        follower.open()
+        assert [row[0] for row in follower.rows()] == list(range(count))

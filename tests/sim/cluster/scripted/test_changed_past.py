@@ -190,6 +190,16 @@ def test_a_copy_keeps_the_rows_of_a_replaced_tablet_and_follows_a_dropped_range(
     assert ["was replaced by an empty one" in record.getMessage() for record in warnings.buffer] == [True]
 
 
+@pytest.mark.slow
+@on_one_server
+def test_a_stream_keeps_the_rows_of_the_other_buckets_when_a_tablet_is_replaced(cluster, client):
+    table, mirror = new_table(client, buckets=2), Mirror()
+    mirror.catch_up(table)
+    succeeds("tablet", "unsafe_replace_tablet", cluster.master_addresses, tablets_of(cluster, "t")[0])
+    mirror.catch_up(table)
+    assert mirror.rows() == sorted(table.scanner().read_all_tuples()) != []
+
+
 # -- lost tablets ------------------------------------------------------------------------------------------------------
 CLEANUP, RESERVE = ("enable_metadata_cleanup_for_deleted_tables_and_tablets",
                     "metadata_for_deleted_table_and_tablet_reserved_secs")

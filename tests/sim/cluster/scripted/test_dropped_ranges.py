@@ -1,8 +1,9 @@
-"""Scans by a client that has cached the tablets of a range which another client has just dropped."""
+"""Scans and writes by a client that has cached the tablets of a range which another client has just dropped."""
 from __future__ import annotations
 
 import pytest
 from support.commands import succeeds
+from support.servers.counters import errors_of
 from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 from support.waiting import wait_until
 
@@ -74,3 +75,11 @@ def test_a_query_goes_on_with_the_current_tablets(cluster, client, monkeypatch):
     for lower, row_count in ((0, 10), (10, 0)):
         drop(cluster, lower)
         assert sum(map(len, source.scan(["id"], [], None, ReadPoint()))) == row_count
+
+
+@pytest.mark.slow
+def test_only_the_rows_of_a_replaced_range_are_written_again(cluster, client, monkeypatch):
+    table = cached_table(client, monkeypatch, 2)
+    drop(cluster, 10, refill=[15])
+    assert not errors_of(table, table.new_delete({"id": 0}), table.new_insert({"id": 10}))
+    assert keys_of(table) == [*range(1, 11), 15]

@@ -5,10 +5,26 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.commands import run_ours
+from support.servers.both_engines import wait_for_ksck
 from support.servers.counters import create_counter, errors_of
 from support.servers.raw_writes import RawWrite
+from support.waiting import wait_until
 
+from kudu_storage.admin.single_server import CONSENSUS, SingleServer
+from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.errors import ClusterError
+from kudu_storage.protos import pb
 from sim.cluster.workloads.raw_rpcs import Unserved
+
+
+def response_to(client, server, method, request):
+    """Send one consensus RPC. Returns None if it fails."""
+    request.dest_uuid = server.uuid.encode()
+    single = SingleServer(client.cluster.servers, parse_addresses(server.address)[0], 5)
+    try:
+        return client.run(single.call(CONSENSUS, method, request))
+    except ClusterError:
+        return None
 
 
 @pytest.mark.slow
@@ -39,3 +55,37 @@ def test_a_leader_takes_writes_again_after_a_transfer_to_a_dead_peer(cluster, cl
     run_ours("tablet", "leader_step_down", cluster.master_addresses, token.tablet().id(),
              f"--new_leader_uuid={successor.uuid}")
     assert not errors_of(table, table.new_insert({"id": 2}))
+
+
+@pytest.mark.slow
+def test_a_deposed_leader_forgets_the_config_change_that_it_could_not_commit(cluster, client):
+    table = create_counter(client)
+    [token], deposed = table.scan_token_builder().build(), cluster.leader(table)
+    follower = next(server for server in cluster.tservers if server is not deposed)
+    cluster.partition(deposed)
+    request = pb.ChangeConfigRequestPB(tablet_id=token.tablet().id().encode(), type="REMOVE_PEER",
+                                       server={"permanent_uuid": follower.uuid.encode()})
+    assert response_to(client, deposed, "ChangeConfig", request) is None
+    table.insert({"id": 1})
+    cluster.heal()
+    wait_for_ksck(cluster, "--checksum_scan")
+    [tablet] = response_to(client, deposed, "GetConsensusState", pb.GetConsensusStateRequestPB()).tablets
+    assert tablet.cstate.committed_config.opid_index == -1
+
+
+@pytest.mark.slow
+def test_a_restarted_replica_does_not_vote_twice_in_a_term(cluster, client):
+    def votes_for(candidate):
+        request = pb.VoteRequestPB(tablet_id=token.tablet().id().encode(), candidate_uuid=candidate.uuid.encode(),
+                                   candidate_term=50, candidate_status={"last_received": {"term": 49, "index": 100}},
+                                   ignore_live_leader=True)
+        return wait_until(lambda: response_to(client, voter, "RequestConsensusVote", request), "a vote").vote_granted
+
+    [token], (voter, first, second) = create_counter(client).scan_token_builder().build(), cluster.tservers
+    wait_for_ksck(cluster)
+    cluster.kill(first, second)
+    assert votes_for(first)
+    cluster.kill(voter)
+    cluster.restart(voter, wait=False)
+    assert not votes_for(second)
+    assert votes_for(first)

@@ -1,6 +1,7 @@
-"""Re-replication when no spare server is available at the time of the failure."""
+"""Re-replication without a spare server, and when further servers fail or restart meanwhile."""
 from __future__ import annotations
 
+import random
 import shutil
 import time
 
@@ -41,3 +42,33 @@ def test_a_failed_replica_is_copied_again_where_no_server_is_spare(cluster, clie
     shutil.rmtree(log_directory)
     cluster.restart(follower, wait=False)
     wait_for_ksck(cluster, "--checksum_scan")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags=FLAGS)], ids=["four servers"])
+def test_a_replaced_replica_is_deleted_when_it_returns_to_a_restarted_master(cluster, client):
+    def is_member(server):
+        return server.uuid in succeeds("table", "list", cluster.master_addresses, "--list_tablets")
+
+    create_counter(client, replicas=3)
+    wait_for_ksck(cluster, "--checksum_scan")
+    lost = next(filter(is_member, cluster.tservers))
+    cluster.kill(lost)
+    wait_until(lambda: not is_member(lost), "the eviction")
+    cluster.restart(*cluster.masters)
+    cluster.restart(lost)
+    wait_until(lambda: not any(lost.folder.rglob("wal-*")), "the deletion of the evicted replica's log")
+
+
+@pytest.mark.slow
+def test_a_copy_whose_source_dies_is_repeated_from_the_next_leader(cluster, client):
+    table = create_counter(client, replicas=3)
+    table.insert({"id": 1, "note": random.Random(0).randbytes(30_000).hex()})
+    [token], source, follower = table.scan_token_builder().build(), cluster.leader(table), follower_of(cluster, table)
+    cluster.restart(follower, flags={"tablet_copy_throttler_bytes_per_sec": 10_000})
+    wait_for_ksck(cluster, "--checksum_scan")
+    succeeds("remote_replica", "delete", follower.address, token.tablet().id(), "to be copied")
+    wait_until(lambda: "starting a tablet copy" in follower.log(), "the copy")
+    cluster.kill(source)
+    wait_until(lambda: "finished tablet copy" in follower.log(), "a copy from the next leader", deadline_s=280)
+    assert table.increment(0, {"n": 1}) == {"n": 1}

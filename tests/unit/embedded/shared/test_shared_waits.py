@@ -130,6 +130,7 @@ def test_the_next_owner_only_looks_up_a_write_that_was_announced_and_given_up(ow
             owner.new_session("sync").apply(owner.new_delete({"id": 2}))
             session._sent[0].operation.call.announcement = NUMBERS.pack(1, 99, 0)
         owner.close()
+        wait_until(lambda: session._sent[0].operation.settled, "the response of the next owner")
         assert guest.contains(2) == is_in_log
     session.flush()
     assert guest.get(2) == (2, "once")
