@@ -67,7 +67,8 @@ def _checked(promise: _Promise, function: Callable[..., Any]) -> Callable[..., A
         result = function(first, *arguments)
         left, thread = _unsynced(path), kernel.journal_thread()
         if promise.covers:      # A file that was removed needs no sync.
-            inodes &= _inodes(path.glob(promise.covers))
+            kept = _inodes(path.glob("*"))
+            left = {entry for entry in left if entry.change != Change.CHANGED or entry.inode in kept}
         own = [entry for entry in left - before if entry.thread == thread and entry.change not in promise.may_return]
         earlier = [entry for entry in left & before
                    if entry.change == Change.CHANGED and entry.inode in inodes and not _cuts_off_zeros(entry)

@@ -1,8 +1,11 @@
-"""Bugs that version 0.2.0 had, as replacements in today's source. Pure data; bug_hunt.py searches for each.
+"""The bugs of version 0.2.0 and of blind_bugs.toml, as replacements in today's source. bug_hunt.py searches for each.
 
 They measure the simulation: no workload, fault or check may be written for one of them in particular.
 """
 from __future__ import annotations
+
+import tomllib
+from pathlib import Path
 
 from sim.mutations import Mutation
 
@@ -122,3 +125,6 @@ _bug("waits_for_follower", "A snapshot scan waits for one follower that is cut o
       "await deadline.pause(trouble, what)"),
      (f"{_CLIENT}/tablet_scan.py", "if self._reads_snapshot and not self._scanner and await leads_no_more(",
       "if False and await leads_no_more("))
+
+for _name, _blind in tomllib.loads(Path(__file__).with_name("blind_bugs.toml").read_text()).items():
+    _bug(_name, _blind["what"], (_blind["path"], _blind["old"], _blind["new"]))
