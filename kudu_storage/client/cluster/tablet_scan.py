@@ -37,7 +37,7 @@ from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, leads_no_m
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.keep_alive import KeepAlive
 from kudu_storage.client.cluster.metrics import Metrics
-from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
+from kudu_storage.client.cluster.retry_policy import MISMATCHED_SCHEMA, Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
@@ -248,6 +248,9 @@ class TabletScan:
             if server is not None and not self._scanner and await self._cluster.propagation.was_too_far_ahead(
                     self._propagated, reply.status, self.tablet, server):
                 next_ = Next.AGAIN
+            elif reply.code == MISMATCHED_SCHEMA and self.spec.selection == LEADER_ONLY and await leads_no_more(
+                    self._cluster.locations, self.tablet, server, deadline):
+                next_ = Next.AGAIN      # A leader that does not know that it is deposed may lack a new column.
             await self._go_on_after(next_, statuses.error_of(reply.status), server, deadline, what)
 
     def _require_not_closed(self) -> None:

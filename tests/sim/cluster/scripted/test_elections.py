@@ -10,10 +10,13 @@ from support.servers.counters import create_counter, errors_of
 from support.servers.raw_writes import RawWrite
 from support.waiting import wait_until
 
+import kudu_storage.client as kudu
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
+from sim.cluster.local_cluster import Machines
 from sim.cluster.workloads.raw_rpcs import Unserved
 
 
@@ -89,3 +92,28 @@ def test_a_restarted_replica_does_not_vote_twice_in_a_term(cluster, client):
     cluster.restart(voter, wait=False)
     assert not votes_for(second)
     assert votes_for(first)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", ["write", "scan"])
+def test_a_deposed_leader_does_not_make_a_new_column_an_error(cluster, client, call):
+    async def tablets_of(table):
+        return (await client.cluster.locations.map_of(table.info, Deadline(30))).tablets
+
+    deposed = cluster.leader(create_counter(client))
+    for other in (*cluster.masters, *cluster.tservers):
+        if other is not deposed:
+            Machines.current.world.cut(other.host, deposed.host)
+    cluster.pause(deposed)
+    with kudu.connect(cluster.master_addresses) as operator:
+        operator.table("counter").upsert({"id": 0})     # This waits for the new leader.
+        alterer = operator.new_table_alterer(operator.table("counter"))
+        alterer.add_column("added", kudu.int64)
+        alterer.alter()
+    table = client.table("counter")
+    [tablet] = client.run(tablets_of(table))
+    tablet.leader = next(server for server in tablet.replicas if server.uuid == deposed.uuid)
+    cluster.resume(deposed)
+    if call == "write":
+        table.upsert({"id": 0, "added": 1})
+    assert table.scan(columns=["added"]).read_all_tuples() == [(1 if call == "write" else None,)]
