@@ -21,7 +21,6 @@ from typing import Final
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
 from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.errors import WaitTimeout
 
 _POLL_S: Final = 0.01
 
@@ -192,14 +191,15 @@ async def written(writer: LogWriter, index: int, timeout: float | None) -> bool:
 
 async def _poll_written(writer: LogWriter, index: int, timeout: float | None) -> bool:
     """Like written(), for a process that has no free descriptor."""
-    with contextlib.suppress(TimeoutError):
+    try:
         async with asyncio.timeout(timeout):
-            while True:
-                with contextlib.suppress(WaitTimeout):
-                    writer.wait_written(index, 0)
-                    return True
+            while not writer.notify_written(-1, index):     # wait_written() could write the group in this thread.
+                writer.forget(-1)
                 await asyncio.sleep(_POLL_S)
-    return False
+    except TimeoutError:
+        return False
+    writer.wait_written(index, 0)
+    return True
 
 
 def _notify(signalled: asyncio.Future[None]) -> None:
