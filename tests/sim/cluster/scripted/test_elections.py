@@ -95,7 +95,7 @@ def test_a_restarted_replica_does_not_vote_twice_in_a_term(cluster, client):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("call", ["write", "scan"])
+@pytest.mark.parametrize("call", ["write", "lookup"])
 def test_a_deposed_leader_does_not_make_a_new_column_an_error(cluster, client, call):
     async def tablets_of(table):
         return (await client.cluster.locations.map_of(table.info, Deadline(30))).tablets
@@ -116,4 +116,4 @@ def test_a_deposed_leader_does_not_make_a_new_column_an_error(cluster, client, c
     cluster.resume(deposed)
     if call == "write":
         table.upsert({"id": 0, "added": 1})
-    assert table.scan(columns=["added"]).read_all_tuples() == [(1 if call == "write" else None,)]
+    assert table.get(0)["added"] == (1 if call == "write" else None)
