@@ -175,6 +175,9 @@ def _check_config_change(change: dict[str, Any] | None, tasks: ReplicaTasks, tab
         machines = {_machine(tasks, one.server) for one in healthy if not one.replace}
         assert _machine(tasks, uuid) not in machines, "a machine gets a second replica"
         assert len(machines) < factor, "a replica is added that the tablet does not need"
+        awaited = [one for one in voters if one in healthy or one.server in tasks._catalog.in_maintenance]
+        assert len({_machine(tasks, one.server) for one in awaited if not one.replace}) < factor, \
+            "a replica in maintenance mode is replaced"
         return
     evicted = next(one for one in tablet.replicas if one.server == uuid)
     assert uuid != tablet.known.leader, "the leader is evicted"

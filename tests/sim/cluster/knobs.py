@@ -13,6 +13,7 @@ from consensus.member import catch_up, driver
 from consensus.transport import peers
 from kudu_servers.base import replica_flags
 from kudu_servers.tablet_copy import service as copy_service
+from kudu_servers.tablet_copy.remote import Patience
 from kudu_servers.tablet_replica import decider, machine, proposer
 from kudu_servers.tserver import server
 from kudu_storage.client import arrow_writes, batcher
@@ -96,3 +97,9 @@ _constant("location_page_size", tablets, "_PAGE", 2)
 @_knob(4 * KIB)
 def tablet_copy_chunk_bytes(value: int) -> None:
     _assign(server, "CopyOptions", functools.partial(server.CopyOptions, piece_bytes=value))
+
+
+@_knob(1)
+def tablet_copy_patience_s(value: int) -> None:
+    """A copy then fails within an outage of its source."""
+    _assign(server, "CopyOptions", functools.partial(server.CopyOptions, patience=Patience(first_s=value, all_s=value)))

@@ -65,10 +65,12 @@ def install() -> None:
 def disturbed_by(rules: Sequence[Rule]) -> Iterator[None]:
     _rules.extend(rules)
     _publish()
-    yield
-    for rule in rules:
-        _rules.remove(rule)
-    _publish()
+    try:
+        yield
+    finally:
+        for rule in rules:
+            _rules.remove(rule)
+        _publish()
 
 
 def _publish() -> None:
@@ -129,7 +131,8 @@ def _withhold_response(connection: ClientConnection, rule: Rule, start: Callable
         if rule.fate == LATE_RESPONSE:
             _hold(connection._loop, rule, functools.partial(connection._on_outcome, call.call_id, outcome))
         elif rule.fate == BROKEN_CONNECTION:
-            connection._loop.call_soon(connection._link.abort, ConnectionResetError(errno.ECONNRESET, "Reset"))
+            error = ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+            connection._loop.call_later(rule.hold_s, connection._link.abort, error)
 
     was_withheld = False
     call = start(intercept)

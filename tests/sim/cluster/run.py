@@ -45,6 +45,7 @@ class Run:
         acknowledged: Workloads set it after each acknowledged write, so that a fault can strike right then.
         ddl_begins: Likewise, before each call that changes the catalog.
         redundancy: Held by the one action at a time that destroys or removes copies of data.
+        forgetful: The UUIDs of the servers whose replicas may have forgotten their votes or operations.
     """
 
     kudu_hosts: frozenset[str] = frozenset()    # These run servers of Apache Kudu, which only the soak has.
@@ -60,6 +61,7 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.acknowledged, self.ddl_begins = threading.Event(), threading.Event()
         self.redundancy = threading.Lock()
+        self.forgetful: set[str] = set()
         self._claimed: list[Server] = []
         self._calm = threading.Event()
 

@@ -15,8 +15,7 @@ OTHER = LEADER._replace(uuid="b", voted_for="b", term=3, last_index=7, durable_i
 def test_restarts_new_leaders_and_replaced_operations_are_allowed():
     replaced = RESTARTED._replace(term=3, voted_for=None, last_index=6, durable_index=6)
     elected_late = OTHER._replace(uuid="c", term=1, last_index=2, commit_index=1, commit_term=1)
-    check_history([LEADER, RESTARTED, OTHER, replaced, elected_late, OTHER._replace(tablet_id="other", term=2)],
-                  loses_data=False)
+    check_history([LEADER, RESTARTED, OTHER, replaced, elected_late, OTHER._replace(tablet_id="other", term=2)])
 
 
 @pytest.mark.parametrize(("change", "forgotten"), [
@@ -24,9 +23,9 @@ def test_restarts_new_leaders_and_replaced_operations_are_allowed():
     ({"last_index": 5}, "committed operations"), ({"last_index": 7}, "operations that it has acknowledged")])
 def test_a_replica_may_forget_only_where_data_is_lost(change, forgotten):
     history = [LEADER, RESTARTED._replace(**change)]
-    check_history(history, loses_data=True)
+    check_history(history, forgetful=[LEADER.uuid])
     with pytest.raises(Violation, match=f"forgets {forgotten}"):
-        check_history(history, loses_data=False)
+        check_history(history)
 
 
 @pytest.mark.parametrize(("change", "violation"), [
@@ -34,4 +33,4 @@ def test_a_replica_may_forget_only_where_data_is_lost(change, forgotten):
     ({"commit_index": 7, "commit_term": 1}, "different operations")])
 def test_replicas_must_agree(change, violation):
     with pytest.raises(Violation, match=violation):
-        check_history([LEADER, OTHER._replace(**change)], loses_data=True)
+        check_history([LEADER, OTHER._replace(**change)], forgetful=[LEADER.uuid])

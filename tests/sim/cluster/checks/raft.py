@@ -10,7 +10,7 @@ from sim.cluster.run import Run
 @check(order=1)
 def replicas_keep_their_promises(run: Run) -> None:
     """It runs again just before the checks that use unsafe commands."""
-    check_history(map(ReplicaState._make, journal.records("replica")), loses_data=run.plan.settings.loses_data)
+    check_history(map(ReplicaState._make, journal.records("replica")), forgetful=run.forgetful)
 
 
 check(order=47)(replicas_keep_their_promises)

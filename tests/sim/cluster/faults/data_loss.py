@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import random
+import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 from consensus.raft.progress import Health
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
@@ -24,7 +26,8 @@ from sim.cluster.world import Disk, note
 
 
 @contextlib.contextmanager
-def _when_fully_replicated(run: Run, rng: random.Random, servers: list[Server]) -> Iterator[Census | None]:
+def _when_fully_replicated(run: Run, rng: random.Random, servers: list[Server], *,
+                           may_forget: bool = True) -> Iterator[Census | None]:
     """Claims the servers. Yields None if they may not lose data before the plan's end."""
     while run.plan.settings.loses_data and not run.is_calm:
         with run.claim(rng, servers, len(servers)) as claimed, holding_redundancy(run) as is_held:
@@ -32,6 +35,7 @@ def _when_fully_replicated(run: Run, rng: random.Random, servers: list[Server]) 
                 census = Census(run.cluster)
                 if not any(census.problems()) and all(server in census.states for server in servers):
                     run.counts["losses of data"] += 1
+                    run.forgetful.update(census.uuid_of(server) for server in servers if may_forget)
                     yield census
                     return
         run.wait(4 * run.plan.settings.heartbeat_s)
@@ -85,24 +89,34 @@ def empty_tserver(run: Run, rng: random.Random) -> None:
             _start_empty(run, rng, server)
 
 
-@fault(weight=1.5, loses_data=True)
+@fault(weight=4, loses_data=True)
 def corrupt_replica(run: Run, rng: random.Random) -> None:
-    """One of the files that bootstrap must read is corrupt when the server starts again."""
+    """Something that bootstrap must read is corrupt or gone. A replica must not start without a part of its log."""
     server = rng.choice(run.cluster.tservers)
-    with _when_fully_replicated(run, rng, [server]) as census:
+    pattern = rng.choice(("tablet-meta/{}", "consensus-meta/{}", "wals/{}/wal-*[0-9]", "wals/{}"))
+    with _when_fully_replicated(run, rng, [server], may_forget=not pattern.startswith("wals")) as census:
         hosted = [tablet_id for tablet_id, tablet in sorted(census.tablets.items())
                   if census.uuid_of(server) in tablet.members] if census else []
         for tablet_id in rng.sample(hosted, min(1, len(hosted))):
             crash(run, rng, [server])
-            pattern = rng.choice(("tablet-meta/{}", "consensus-meta/{}", "wals/{}/wal-*[0-9]")).format(tablet_id)
-            for path in sorted((server.wal_disk.path / "kudu").glob(pattern))[:1]:
+            for path in sorted((server.wal_disk.path / "kudu").glob(pattern.format(tablet_id)))[:1]:
                 note(f"corrupt {path}")
-                with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:       # The disk may be full.
-                    file.write(rng.randbytes(16))
+                with contextlib.suppress(OSError):      # The disk may be full.
+                    _corrupt(rng, path)
             server.wal_disk.sync()
             start_later(run, rng, [server])
             if pattern.startswith("tablet-meta"):
                 run.epilogues.append(lambda _: _delete_orphaned_blocks(run, server))
+
+
+def _corrupt(rng: random.Random, path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    elif path.parent.name == "consensus-meta" and rng.random() < 0.5:
+        path.unlink()
+    else:
+        with path.open("r+b", buffering=0) as file:
+            file.write(rng.randbytes(16))
 
 
 def _delete_orphaned_blocks(run: Run, server: Server) -> None:
@@ -192,7 +206,7 @@ def empty_most_masters(run: Run, rng: random.Random) -> None:
             start(master)
 
 
-@fault(weight=1.5, loses_data=True)
+@fault(weight=2, loses_data=True, flags={"log_force_fsync_all": False})
 def lose_unsynced_log(run: Run, rng: random.Random) -> None:
     """A power cut without --log_force_fsync_all. The server stays down until it is needed for no acknowledged write."""
     cluster = run.cluster

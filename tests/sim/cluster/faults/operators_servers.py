@@ -70,7 +70,7 @@ def quiesce(run: Run, rng: random.Random) -> None:
            lambda: server.is_running and command(run, "tserver", "quiesce", "stop", server.address))
 
 
-@fault()
+@fault(2)
 def maintenance_outage(run: Run, rng: random.Random) -> None:
     with run.claim(rng, run.cluster.tservers) as servers:
         for server in servers:
@@ -241,6 +241,7 @@ def remove_data_directory(run: Run, rng: random.Random) -> None:
     with holding_redundancy(run) as is_held, run.claim(rng, candidates) as servers:
         for server in servers:
             may_lose_data = is_held and run.plan.settings.loses_data and not replication_problems(run.cluster)
+            run.counts["losses of data"] += may_lose_data
             server.stop()
             disks = server.data_disks
             server.data_disks = rng.sample(disks, len(disks) - 1)

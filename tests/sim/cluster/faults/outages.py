@@ -18,7 +18,7 @@ _OPERATIONS = (operators_replicas.contend_for_leadership, operators_replicas.ste
                operators_replicas.change_replication_factor)
 
 
-def _fill_logs(run: Run, rng: random.Random) -> None:
+def fill_logs(run: Run, rng: random.Random) -> None:
     with connected(run, rng) as user:
         for number, (table, handle) in enumerate(user.rounds()):
             write_some(user, table, handle, is_bulky=number % 2 == 0)
@@ -36,7 +36,7 @@ def work_during_outage(run: Run, rng: random.Random) -> None:
             note(f"{server} is away")
             process.set_paused(True) if is_paused else crash(run, rng, [server], cuts_power=rng.random() < 0.5)
             threads = [run.start_thread(run.world.own_host, work, run, random.Random(rng.random()))
-                       for work in (_fill_logs, rng.choice(_OPERATIONS))]
+                       for work in (fill_logs, rng.choice(_OPERATIONS))]
             run.wait(rng.uniform(0.3, 2) * flag_of(run, "tserver", "follower_unavailable_considered_failed_sec"))
             note(f"{server} returns")
             process.set_paused(False) if is_paused else start(server)

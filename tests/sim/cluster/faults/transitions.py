@@ -8,6 +8,7 @@ from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import log_uniform, outage_s
 from sim.cluster.faults.network import separate
 from sim.cluster.faults.operators_replicas import pick_tablet
+from sim.cluster.faults.outages import fill_logs
 from sim.cluster.faults.processes import crash, start, start_later
 from sim.cluster.faults.resources import failing, short_of_descriptors, short_of_space
 from sim.cluster.registry import fault
@@ -41,9 +42,18 @@ def _strike(run: Run, rng: random.Random, server: Server) -> None:
             run.wait(outage_s(run, rng))
 
 
-@fault(weight=4)
+@fault(weight=8, tserver_flags={"tablet_copy_throttler_bytes_per_sec": 200_000})
 def interrupt_tablet_copy(run: Run, rng: random.Random) -> None:
     """A follower is moved, or removed so that the master adds it again. The fault strikes either end of the copy."""
+    writer = run.start_thread(rng.choice(run.client_hosts), fill_logs, run, random.Random(rng.random()))
+    while run.wait(rng.uniform(1, 4) * run.plan.settings.heartbeat_s):
+        _interrupt_copy(run, rng)
+        if rng.random() < 0.5:
+            break
+    writer.join()
+
+
+def _interrupt_copy(run: Run, rng: random.Random) -> None:
     if not (picked := pick_tablet(run, rng)):
         return
     (tablet_id, tablet, others), servers = picked, Census(run.cluster).servers
@@ -56,7 +66,8 @@ def interrupt_tablet_copy(run: Run, rng: random.Random) -> None:
     operator = run.start_thread(run.world.own_host, command, run, "tablet", "change_config", *change)
     for _ in range(rng.randint(1, 2)):
         _wait_for_work(run, rng, servers[target], 30 if others else 50)
-        victim = servers[rng.choice((target, target, tablet.leader))]
+        run.wait(rng.choice((0, log_uniform(rng, 0.01, 2))))
+        victim = servers[rng.choice((target, tablet.leader))]
         with run.claim(rng, [server for server in run.cluster.tservers if server is victim]) as victims:
             for server in victims:
                 _strike(run, rng, server)

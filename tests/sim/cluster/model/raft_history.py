@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -27,8 +27,8 @@ class ReplicaState(NamedTuple):
     config_index: int = -1
 
 
-def check_history(states: Iterable[ReplicaState], *, loses_data: bool) -> None:
-    """With `loses_data`, a replica may forget what it has promised."""
+def check_history(states: Iterable[ReplicaState], *, forgetful: Collection[str] = ()) -> None:
+    """forgetful: the UUIDs of the servers that have lost files, and may forget what they have promised."""
     tablets: dict[str, list[ReplicaState]] = defaultdict(list)
     replicas: dict[tuple[str, str], list[ReplicaState]] = defaultdict(list)
     for state in states:
@@ -37,9 +37,9 @@ def check_history(states: Iterable[ReplicaState], *, loses_data: bool) -> None:
     for history in tablets.values():
         _check_leaders(history)
         _check_commits(history)
-    for history in () if loses_data else replicas.values():
+    for history in replicas.values():
         for before, after in pairwise(history):
-            if forgotten := _forgotten(before, after):
+            if before.uuid not in forgetful and (forgotten := _forgotten(before, after)):
                 raise Violation(f"a replica forgets {forgotten}\n{before}\n{after}")
 
 

@@ -17,7 +17,7 @@ from sim.cluster.workloads.users import User, connected, range_bounds, table_sch
 from sim.cluster.workloads.writing import write_some
 from sim.cluster.world import note
 
-_RESERVE_S = 20 * 365 * 86400       # longer than all the time that a run skips
+RESERVE_S = 20 * 365 * 86400       # longer than all the time that a run skips
 _RANGES_MAX = 3
 Change = Callable[[User, Table, kudu.Table], None]
 
@@ -167,7 +167,7 @@ def rename(user: User, table: Table, handle: kudu.Table) -> None:
 
 def soft_delete_and_recall(user: User, table: Table, handle: kudu.Table) -> None:
     with _ddl(user, table, "soft-deleting a table", adds=[SOFT_DELETED], removes=[LIVE]):
-        user.client.soft_delete_table(table.name, _RESERVE_S)
+        user.client.soft_delete_table(table.name, RESERVE_S)
     check_definition(user, table)
     user.run.wait(user.rng.uniform(0, 10) * user.run.plan.settings.heartbeat_s)
     name = user.rng.choice((None, f"table{next(user.run.model.numbers)}"))

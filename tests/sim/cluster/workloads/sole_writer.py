@@ -14,8 +14,9 @@ from support.servers.counters import errors_of
 
 import kudu_storage.client as kudu
 from kudu_storage import schema_of
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.statuses import ABORTED, ALREADY_PRESENT, NOT_FOUND, cluster_error
-from kudu_storage.errors import CheckpointExpired, RowNotFound
+from kudu_storage.errors import CheckpointExpired, InvalidArgument, RowNotFound
 from sim.cluster.registry import workload
 from sim.cluster.run import Run, Violation
 from sim.cluster.workloads.excuses import may_have_expired
@@ -69,7 +70,8 @@ class _OwnTable:
         user.client.create_table(self._name, schema, partitioning, n_replicas=3)
         self._table = user.client.table(self._name)
         weights = {self._write: 6, self._increment: 2, self._alter_ranges: 2, self._write_during_alteration: 1,
-                   self._follow: 3, lambda: self.check(user): 2}
+                   self._write_across_ranges: 0.5, self._replace_tablet: 0.5, self._follow: 3,
+                   lambda: self.check(user): 2}
         self._steps = {step: weight * user.rng.choice((0.3, 1, 3)) for step, weight in weights.items()}
 
     def step(self) -> None:
@@ -111,6 +113,29 @@ class _OwnTable:
         else:
             self._expect("a batch", sorted(found, key=repr), sorted(expected, key=repr))
             self._rows = rows
+
+    def _write_across_ranges(self) -> None:
+        """An atomic batch with a row of another range, or of none, writes nothing."""
+        inside = self._rng.choice(self._ranges)
+        keys = self._rng.sample([inside[0], self._rng.choice([key for key in (-1, *_KEYS) if key not in inside])], 2)
+        with suppress(InvalidArgument, RowNotFound), self._table.atomic_batch(timeout=60) as batch:
+            for key in keys:
+                batch.upsert({"id": key, "n": -100})
+        self.check(self._user)
+
+    def _replace_tablet(self) -> None:
+        """An operator gives a tablet up. Only its rows are lost, for scans and for the stream."""
+        tablet, holds = self._rng.choice(self._user.tablets(self._table))
+        self._uncertain, masters = set(filter(holds, _KEYS)), self._user.client.cluster.masters
+
+        async def replace() -> None:
+            await masters.call("ReplaceTablet", masters.request("ReplaceTablet", tablet_id=tablet.id.encode()),
+                               Deadline(30))
+
+        note(f"{self._name} loses tablet {tablet.id}")
+        self._user.client.run(replace())
+        self._user.tablets(self._table)
+        self._rows = {key: row for key, row in self._rows.items() if not holds(key)}
 
     def _covers(self, key: int) -> bool:
         return any(key in keys for keys in self._ranges)
@@ -163,11 +188,14 @@ class _OwnTable:
         note(f"{self._name} loses {dropped}, and then has {self._ranges}")
         self._uncertain = set(dropped)
         self._user.run.ddl_begins.set()
-        alterer.alter()
+        self._table = alterer.alter()
         self._rows = {key: row for key, row in self._rows.items() if key not in dropped}
 
     def _follow(self) -> None:
         """A consumer stops after a few events, or catches up."""
+        for _ in range(self._rng.randrange(3)):
+            self._write()
+        self._uncertain = set()
         run, count = self._user.run, self._rng.choice((None, self._rng.randint(1, 5)))
         try:
             with self._table.changes(self._mirror.checkpoint, follow=False) as stream:

@@ -106,7 +106,7 @@ class User:
             return (await cluster.locations.map_of(handle.info, deadline, newer_than=deadline.began_at)).tablets
 
         def holds(tablet: Tablet) -> Callable[[int], bool]:
-            return lambda key: Pruner(handle.info.partition_schema, [handle["key"] == key]).may_match(tablet.partition)
+            return lambda key: Pruner(handle.info.partition_schema, [handle[0] == key]).may_match(tablet.partition)
 
         return [Placement(tablet, holds(tablet)) for tablet in self.client.run(look_up(self.client.cluster))]
 
