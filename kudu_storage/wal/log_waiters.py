@@ -23,6 +23,7 @@ from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
 from kudu_storage._native.wal.writer import LogWriter
 
 _POLL_S: Final = 0.01
+_NO_FD: Final = 2**31 - 1       # No descriptor has this number. For forget(), a negative one would stand for all.
 
 
 class _Binding(FutureQueue):
@@ -193,11 +194,13 @@ async def _poll_written(writer: LogWriter, index: int, timeout: float | None) ->
     """Like written(), for a process that has no free descriptor."""
     try:
         async with asyncio.timeout(timeout):
-            while not writer.notify_written(-1, index):     # wait_written() could write the group in this thread.
-                writer.forget(-1)
+            while not writer.notify_written(_NO_FD, index):     # wait_written() could write the group in this thread.
                 await asyncio.sleep(_POLL_S)
+                writer.forget(_NO_FD)
     except TimeoutError:
         return False
+    finally:
+        writer.forget(_NO_FD)
     writer.wait_written(index, 0)
     return True
 
