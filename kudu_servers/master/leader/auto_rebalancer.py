@@ -87,7 +87,7 @@ class AutoRebalancer:
     def _is_healthy(self, tablet: Tablet, servers: Iterable[str]) -> bool:
         """A replica that is to be replaced, as the source of a failed move is, is harmless if it has nowhere to go."""
         factor, members = tablet.table.entry.num_replicas, tablet.known.members
-        if tablet.failed or len(members) != factor:
+        if not tablet.failed.isdisjoint(members) or len(members) != factor:
             return False
         if tablet.last_healthy_report is not None:
             return True

@@ -1,6 +1,7 @@
 """Re-replication without a spare server, and when further servers fail or restart meanwhile."""
 from __future__ import annotations
 
+import errno
 import random
 import shutil
 import time
@@ -11,6 +12,7 @@ from support.servers.both_engines import wait_for_ksck
 from support.servers.counters import create_counter
 from support.waiting import wait_until
 
+from kudu_servers.local.tables import create_table
 from sim.cluster.local_cluster import SimulatedCluster
 
 FAILED_AFTER_S = 5
@@ -72,3 +74,20 @@ def test_a_copy_whose_source_dies_is_repeated_from_the_next_leader(cluster, clie
     cluster.kill(source)
     wait_until(lambda: "finished tablet copy" in follower.log(), "a copy from the next leader", deadline_s=280)
     assert table.increment(0, {"n": 1}) == {"n": 1}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags=FLAGS)], ids=["four servers"])
+def test_rebalancing_resumes_after_the_eviction_of_a_failed_replica_that_is_never_reported_again(cluster, client):
+    def has_replicas():
+        return server.uuid in succeeds("table", "list", cluster.master_addresses, "--list_tablets")
+
+    server = cluster.tservers[0]
+    server.host.disks[0].set_error(errno.EIO)
+    create_table(client, "events", {"id": "int64 key"}, buckets=4, replicas=3)
+    wait_until(lambda: not has_replicas(), "the evictions")
+    cluster.kill(server)
+    server.host.disks[0].set_error(0)
+    cluster.restart(server)
+    cluster.set_flag(cluster.masters[0], "auto_rebalancing_enabled", True)
+    wait_until(has_replicas, "a move", 200)
