@@ -327,3 +327,12 @@ def test_a_dropped_stream_releases_its_scanners(table, monkeypatch):
     Mirror().apply_until(stream, Upserted)
     del stream
     wait_until(lambda: feed._reading is None, "the scans to be closed")
+
+
+def test_a_killed_consumer_loses_a_column_that_was_added_and_dropped_since_its_checkpoint(table, mirror):
+    alter(table, lambda it: it.add_column("passing", kudu.int64))
+    with table.changes(mirror.checkpoint) as stream:
+        mirror.apply_until(stream, SchemaChanged)
+    alter(table, lambda it: it.drop_column("passing"))
+    mirror.catch_up(table)
+    assert mirror.rows() == rows_of(table)

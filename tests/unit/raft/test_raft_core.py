@@ -251,3 +251,11 @@ def test_a_commit_index_waits_for_operations_to_travel_with_and_then_goes_alone(
 def test_without_a_delay_a_commit_index_is_sent_immediately() -> None:
     core, _ = leader_of_two(Timing())
     assert core.state.leadership is not None and core.state.leadership.progress["b"].sent_commit == 1
+
+
+def test_a_follower_commits_only_as_far_as_its_log_is_known_to_match() -> None:
+    """The leader of term 2 has committed other operations at 4 and 5, and probes before it has sent them."""
+    core = Raft("a", Recovered(voters("a", "b", "c"), 1, None, OpId(0, 0), ((1, 1),), 5))
+    core.step(Start(), 0, 0.5, 0)
+    core.step(UpdateRequest("b", 2, OpId(1, 3), committed_index=5), 0, 0.5, 0)
+    assert core.state.commit_index == 3

@@ -218,3 +218,17 @@ def test_log_gc_keeps_the_oldest_unflushed_write_wherever_it_is_in_its_segment(f
         follower.store.kept.collect_log()
         follower.open()
         assert [row[0] for row in follower.rows()] == list(range(count))
+
+
+def test_a_restart_after_log_gc_of_a_schema_change_keeps_the_retained_segments(follower):
+    follower.append(alter_request(WIDE, 1))
+    for key in range(10):
+        follower.apply()
+        follower.store.maintenance.flush_memory()
+        follower.append(inserts((key, "x" * 9000, key), schema=WIDE))
+    assert follower.store.kept.collect_log() > 0
+    retained = follower.store.log.first_index, follower.store.log.last
+    follower.open()
+    assert (follower.store.log.first_index, follower.store.log.last) == retained
+    follower.apply()
+    assert [row[2] for row in follower.rows()] == list(range(10))

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import random
 import shutil
@@ -351,3 +352,28 @@ async def test_an_atomic_write_is_decided_after_the_plain_write_just_before_it(t
         outcome(await a.write(inserts((0, "first"))))
         await asyncio.gather(*map(a.write, [*[unfit] * ROUND_WRITES_MAX, inserts((1, "plain")), atomic]))
         assert a.rows() == [(0, "first"), (1, "plain")]
+
+
+def atomic_inserts(*rows):
+    write = inserts(*rows)
+    write.MergeFromString(conditions_field({}, True))
+    return write
+
+
+@in_loop
+async def test_an_atomic_write_sees_a_plain_write_of_its_own_round(tmp_path):
+    async with group(tmp_path, 1) as (a,):
+        outcome(await a.write(inserts((0, "first"))))
+        writes = atomic_inserts((1, "atomic")), inserts((2, "plain")), atomic_inserts((2, "atomic"), (3, "atomic"))
+        await asyncio.gather(*map(a.write, writes))
+        assert a.rows() == [(0, "first"), (1, "atomic"), (2, "plain")]
+
+
+@in_loop
+async def test_decided_writes_do_not_count_against_the_limit_of_the_queue(tmp_path, monkeypatch):
+    monkeypatch.setattr("kudu_servers.tablet_replica.decider.QUEUED_BYTES_MAX", 2000)
+    async with group(tmp_path, 1) as (a,):
+        for key in range(5):
+            with contextlib.suppress(ServerTooBusy):
+                await a.write(atomic_inserts((key, "x" * 1000)))
+        assert [row[0] for row in a.rows()] == [0, 1, 2, 3, 4]

@@ -195,6 +195,17 @@ async def test_a_replica_votes_while_it_is_copied_and_runs_before_the_session_en
 
 
 @in_loop
+async def test_a_copy_keeps_the_vote_of_its_sources_term(tmp_path: Path) -> None:
+    async with serving(tmp_path / "a") as source, serving(tmp_path / "b") as target:
+        await source.fill(1)
+        assert await target.create(1, [source, target]) is None
+        assert await target.votes(1, "c", 1)
+        assert await target.copy(1, source) is None
+        await target.server.ready()
+        assert not await target.votes(1, "d", 1)
+
+
+@in_loop
 async def test_a_stop_does_not_wait_for_a_copy_and_the_next_start_leaves_a_tombstone(tmp_path: Path) -> None:
     async with serving(tmp_path / "a") as first:
         await first.fill(1)

@@ -83,3 +83,23 @@ def test_only_the_rows_of_a_replaced_range_are_written_again(cluster, client, mo
     drop(cluster, 10, refill=[15])
     assert not errors_of(table, table.new_delete({"id": 0}), table.new_insert({"id": 10}))
     assert keys_of(table) == [*range(1, 11), 15]
+
+
+@pytest.mark.slow
+def test_a_single_row_is_written_to_the_range_that_has_replaced_its_own(cluster, client, monkeypatch):
+    table = cached_table(client, monkeypatch, 1)
+    drop(cluster, 0, refill=[5])
+    table.insert({"id": 1})
+    assert keys_of(table) == [1, 5]
+
+
+@pytest.mark.slow
+def test_a_write_finds_a_dropped_range_that_another_client_has_added_again(cluster, client, monkeypatch):
+    table = cached_table(client, monkeypatch, 2)
+    drop(cluster, 10)
+    assert errors_of(table, table.new_insert({"id": 10}))
+    with cluster.connect() as other:
+        alterer = other.new_table_alterer(other.table("t"))
+        alterer.add_range_partition({"id": 10}, {"id": 20})
+        alterer.alter()
+    assert not errors_of(table, table.new_insert({"id": 10}))

@@ -7,9 +7,9 @@ import shutil
 import time
 
 import pytest
-from support.commands import succeeds
+from support.commands import run_ours, succeeds
 from support.servers.both_engines import wait_for_ksck
-from support.servers.counters import create_counter
+from support.servers.counters import create_counter, errors_of
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
@@ -91,3 +91,34 @@ def test_rebalancing_resumes_after_the_eviction_of_a_failed_replica_that_is_neve
     cluster.restart(server)
     cluster.set_flag(cluster.masters[0], "auto_rebalancing_enabled", True)
     wait_until(has_replicas, "a move", 200)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4)], ids=["four servers"])
+def test_two_of_three_voters_commit_without_the_replica_that_is_being_added(cluster, client):
+    masters, spare = cluster.master_addresses, cluster.tservers[-1]
+    succeeds("tserver", "state", "enter_maintenance", masters, spare.uuid)
+    table = create_counter(client, replicas=3)
+    [token] = table.scan_token_builder().build()
+    cluster.kill(follower_of(cluster, table), spare)
+    run_ours("tablet", "change_config", "add_replica", masters, token.tablet().id(), spare.uuid, "NON_VOTER")
+    assert not errors_of(table, table.new_insert({"id": 1}))
+    assert spare.uuid in succeeds("table", "list", masters, "--list_tablets")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags=FLAGS)], ids=["four servers"])
+def test_a_failed_non_voter_on_the_only_spare_server_is_copied_again(cluster, client):
+    masters, spare = cluster.master_addresses, cluster.tservers[-1]
+    succeeds("tserver", "state", "enter_maintenance", masters, spare.uuid)
+    table = create_counter(client, replicas=3)
+    [token], lost = table.scan_token_builder().build(), follower_of(cluster, table)
+    cluster.kill(lost)
+    time.sleep(4 * FAILED_AFTER_S)      # Until the leader reports the failure, a non-voter would be evicted as excess.
+    succeeds("tablet", "change_config", "add_replica", masters, token.tablet().id(), spare.uuid, "NON_VOTER")
+    wait_until(lambda: "finished tablet copy" in spare.log(), "the copy")
+    cluster.stop(spare)
+    shutil.rmtree(next(spare.folder.rglob("wal-*")).parent)
+    cluster.restart(spare, wait=False)
+    succeeds("tserver", "state", "exit_maintenance", masters, spare.uuid)
+    wait_until(lambda: lost.uuid not in succeeds("table", "list", masters, "--list_tablets"), "the replacement", 200)

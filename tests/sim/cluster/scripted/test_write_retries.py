@@ -1,11 +1,14 @@
-"""Writes that the client retries because the leader has applied them and its responses are lost."""
+"""Writes that the client retries because their leader or its responses are lost."""
 from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pyarrow
 import pytest
 from support.servers.counters import create_counter
+
+from kudu_storage.client import arrow_writes
 
 
 def increments_with_lost_responses(cluster, client, count):
@@ -29,3 +32,14 @@ def test_an_increment_whose_response_is_lost_is_applied_once(cluster, client):
 @pytest.mark.slow
 def test_concurrent_increments_of_one_client_are_each_applied_once(cluster, client):
     assert increments_with_lost_responses(cluster, client, 3) == {1, 2, 3}
+
+
+@pytest.mark.slow
+def test_the_retried_batches_of_a_frame_keep_their_order(cluster, client, monkeypatch):
+    monkeypatch.setattr(arrow_writes, "WRITE_ROWS_MAX", 1)
+    table = create_counter(client)
+    for key in range(1, 5):
+        cluster.kill(cluster.leader(table))
+        table.apply_arrow(pyarrow.table({"id": [key] * 3, "n": [1, 2, 3]}), "upsert")
+        assert table.get(key)["n"] == 3
+        cluster.restore()

@@ -294,6 +294,26 @@ def test_an_atomic_batch_is_repeated_with_the_next_owner(owner, guest, monkeypat
     assert is_owner(guest) and guest.count() == 2
 
 
+def test_an_atomic_batch_that_was_announced_but_not_logged_is_repeated(owner, guest, monkeypatch):
+    def write():
+        with guest.atomic_batch() as batch:
+            batch.insert({"id": 1})
+
+    def only_announce(service, request, handle):
+        monkeypatch.undo()
+        request.announcing(lambda announce: announce(1, 99, 1))
+        losses.append(stack.enter_context(responses_lost(monkeypatch)))
+
+    losses = []
+    monkeypatch.setattr(tablet_service.TabletService, "serve_commit", only_announce)
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        written = pool.submit(write)
+        wait_until(lambda: any(loss.is_set() for loss in losses), "the announcement")
+        owner.close()
+        written.result()
+    assert guest.count() == 1
+
+
 def test_a_change_stream_continues_with_the_next_owner(owner, guest):
     def ids_until(count):
         ids = set()
