@@ -240,6 +240,8 @@ class Catalog:
             self._index_addresses(tablet, before, False)
             self._index_addresses(tablet, entry, not is_gone)
             self._count(tablet, -1)
+            if tablet.failed:       # An evicted replica may never be reported again.
+                tablet.failed -= {*tablet.known.members} - {*known.members}
             tablet.known, tablet.is_gone, tablet.incoming, tablet.replicas = known, is_gone, b"", []
             self._count(tablet, 1)
         if is_gone:
