@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.retry_policy import MISMATCHED_SCHEMA
 from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.client.cluster.tablets import Locations, Tablet, TabletServer
 from kudu_storage.errors import CallTimeout, ClusterError, RpcError
@@ -111,3 +112,9 @@ async def leads_no_more(locations: Locations, tablet: Tablet, server: TabletServ
     except ClusterError:
         return False
     return tablet.leader is not None and (tablet.leader.uuid, tablet.leader.address) != (server.uuid, server.address)
+
+
+async def has_missed_alteration(code: int, locations: Locations, tablet: Tablet, server: TabletServer,
+                                deadline: Deadline) -> bool:
+    """Return whether an error's code comes from a deposed leader, which may not know of that or of a new column."""
+    return code == MISMATCHED_SCHEMA and await leads_no_more(locations, tablet, server, deadline)

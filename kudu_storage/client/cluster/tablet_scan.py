@@ -33,11 +33,11 @@ from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.kudu_columnar import decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, leads_no_more
+from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.keep_alive import KeepAlive
 from kudu_storage.client.cluster.metrics import Metrics
-from kudu_storage.client.cluster.retry_policy import MISMATCHED_SCHEMA, Next, after_call, after_tablet_error
+from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
@@ -248,9 +248,9 @@ class TabletScan:
             if server is not None and not self._scanner and await self._cluster.propagation.was_too_far_ahead(
                     self._propagated, reply.status, self.tablet, server):
                 next_ = Next.AGAIN
-            elif reply.code == MISMATCHED_SCHEMA and self.spec.selection == LEADER_ONLY and await leads_no_more(
-                    self._cluster.locations, self.tablet, server, deadline):
-                next_ = Next.AGAIN      # A leader that does not know that it is deposed may lack a new column.
+            if self.spec.selection == LEADER_ONLY and await has_missed_alteration(
+                    reply.code, self._cluster.locations, self.tablet, server, deadline):
+                next_ = Next.AGAIN
             await self._go_on_after(next_, statuses.error_of(reply.status), server, deadline, what)
 
     def _require_not_closed(self) -> None:

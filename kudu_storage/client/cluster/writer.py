@@ -20,9 +20,9 @@ from kudu_storage._native.encoding.fields import bytes_field, field_prefix
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import Attempt, call_leader, leads_no_more, response_of
+from kudu_storage.client.cluster.attempts import Attempt, call_leader, has_missed_alteration, leads_no_more, response_of
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.retry_policy import MISMATCHED_SCHEMA, Next, after_call, after_tablet_error
+from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
@@ -291,11 +291,9 @@ class Writer:
                 return response
             status = response.error.status
             next_ = after_tablet_error(response.error.code, status.code)
-            if await cluster.propagation.was_too_far_ahead(propagated, status, tablet, server):
+            if await cluster.propagation.was_too_far_ahead(propagated, status, tablet, server) or \
+                    await has_missed_alteration(response.error.code, cluster.locations, tablet, server, deadline):
                 next_ = Next.AGAIN
-            elif response.error.code == MISMATCHED_SCHEMA and await leads_no_more(cluster.locations, tablet, server,
-                                                                                  deadline):
-                next_ = Next.AGAIN      # A leader that does not know that it is deposed may lack a new column.
             if next_ is Next.FAIL:
                 raise statuses.error_of(status)
             if next_ is Next.LOOK_UP and not await cluster.locations.find_again(tablet, deadline):
