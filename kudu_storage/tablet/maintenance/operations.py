@@ -675,10 +675,12 @@ class Maintenance:
 
 
 def _flush_batches(rowsets: Sequence[FlushedRowSet]) -> list[list[int]]:
-    """Divide the rowsets into batches by the size of their DeltaMemStores, and return their ids."""
+    """Divide the rowsets with unflushed deltas into batches by the size of those, and return their ids."""
     batches: list[list[int]] = []
     room_bytes = -1
     for flushed in rowsets:
+        if flushed.flushing_dms_id is None and not flushed.disk.memory.change_count:
+            continue
         stores = (flushed.disk.flushing, flushed.disk.memory)
         size_bytes = sum(store.memory_bytes for store in stores if store is not None and store.change_count)
         if size_bytes > room_bytes or len(batches[-1]) == FLUSH_BATCH_STORES_MAX:
