@@ -45,6 +45,7 @@ class Run:
         acknowledged: Workloads set it after each acknowledged write, so that a fault can strike right then.
         ddl_begins: Likewise, before each call that changes the catalog.
         redundancy: Held by the one action at a time that destroys or removes copies of data.
+        damaged_hosts: The names of the hosts on which a fault has removed or corrupted files.
         forgetful: The UUIDs of the servers whose replicas may have forgotten their votes or operations.
     """
 
@@ -61,6 +62,7 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.acknowledged, self.ddl_begins = threading.Event(), threading.Event()
         self.redundancy = threading.Lock()
+        self.damaged_hosts: set[str] = set()
         self.forgetful: set[str] = set()
         self._claimed: list[Server] = []
         self._calm = threading.Event()

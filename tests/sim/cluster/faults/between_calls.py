@@ -14,6 +14,7 @@ from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import log_uniform
 from sim.cluster.faults.clocks import SKEW_S_MAX, far_off, set_clock
 from sim.cluster.faults.processes import crash, start
+from sim.cluster.faults.resources import short_of_descriptors, short_of_space
 from sim.cluster.model.tables import Table
 from sim.cluster.registry import fault
 from sim.cluster.run import Run
@@ -22,7 +23,6 @@ from sim.cluster.workloads.scans import poll_replica, write_to_leader
 from sim.cluster.workloads.users import Placement, User, connected
 from sim.cluster.workloads.writes import write_one_with_commit_wait
 from sim.cluster.workloads.writing import write_some
-from sim.cluster.world import note
 
 _Change = Callable[[Run, random.Random, Server], contextlib.AbstractContextManager[None]]
 _CRASHES_MAX = 8
@@ -103,15 +103,12 @@ def _wrong_clock(run: Run, rng: random.Random, server: Server) -> contextlib.Abs
 
 @contextlib.contextmanager
 def _short_of_space(run: Run, rng: random.Random, server: Server) -> Iterator[None]:
-    note(f"the disks of {server} are full")
-    for disk in server.host.disks:
-        disk.free_bytes = 0
+    shortage = contextlib.ExitStack()
+    shortage.enter_context(short_of_space(run, server.host.disks, 0))
 
     def free() -> None:
-        run.wait(run.plan.settings.heartbeat_s * rng.uniform(1, 10))
-        note(f"{server}: space is freed")
-        for disk in server.host.disks:
-            disk.clear_shortage()
+        with shortage:
+            run.wait(run.plan.settings.heartbeat_s * rng.uniform(1, 10))
 
     thread = run.start_thread(run.world.own_host, free)
     yield
@@ -123,12 +120,8 @@ def _short_of_descriptors(run: Run, rng: random.Random, server: Server) -> Itera
     """From a moment of its startup on."""
     def limit() -> None:
         time.sleep(log_uniform(rng, 0.001, 1))
-        if (process := server.process).is_alive:
-            count = len(process.descriptors()) + rng.randint(0, 4)
-            note(f"{server} may have {count} file descriptors")
-            process.limit_descriptors(count)
+        with short_of_descriptors(rng, [server]):
             run.wait(run.plan.settings.heartbeat_s * rng.uniform(1, 10))
-            process.limit_descriptors()
 
     thread = run.start_thread(run.world.own_host, limit)
     yield

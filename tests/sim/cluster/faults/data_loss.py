@@ -35,6 +35,7 @@ def _when_fully_replicated(run: Run, rng: random.Random, servers: list[Server], 
                 census = Census(run.cluster)
                 if not any(census.problems()) and all(server in census.states for server in servers):
                     run.counts["losses of data"] += 1
+                    run.damaged_hosts.update(server.host.name for server in servers)
                     run.forgetful.update(census.uuid_of(server) for server in servers if may_forget)
                     yield census
                     return

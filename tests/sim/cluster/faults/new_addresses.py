@@ -24,6 +24,8 @@ def move_tservers(run: Run, rng: random.Random) -> None:
             note(f"each of {names(servers)} gets the disks of another")
             for one, other in itertools.pairwise(servers):
                 one.swap_places(other)
+            if run.damaged_hosts & (hosts := {server.host.name for server in servers}):
+                run.damaged_hosts |= hosts
         else:
             for server in servers:
                 server.port = rng.choice([port for port in _PORTS if port != server.port])

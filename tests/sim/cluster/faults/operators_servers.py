@@ -241,7 +241,9 @@ def remove_data_directory(run: Run, rng: random.Random) -> None:
     with holding_redundancy(run) as is_held, run.claim(rng, candidates) as servers:
         for server in servers:
             may_lose_data = is_held and run.plan.settings.loses_data and not replication_problems(run.cluster)
-            run.counts["losses of data"] += may_lose_data
+            if may_lose_data:
+                run.counts["losses of data"] += 1
+                run.damaged_hosts.add(server.host.name)
             server.stop()
             disks = server.data_disks
             server.data_disks = rng.sample(disks, len(disks) - 1)

@@ -23,8 +23,7 @@ def fill_logs(run: Run, rng: random.Random) -> None:
         for number, (table, handle) in enumerate(user.rounds()):
             write_some(user, table, handle, is_bulky=number % 2 == 0)
             if rng.random() < 0.4:
-                changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * table.has_ranges]
-                ddl.change_table(user, table, handle, rng.choice(changes))
+                ddl.alter_somehow(user, table, handle)
 
 
 @fault(weight=10)

@@ -36,8 +36,7 @@ def back_up_table(run: Run, rng: random.Random) -> None:
                     last = _back_up(run, handle, root, key, last) if table.is_live else last
                 table.ddl_lock.release()
             if rng.random() < 0.3:
-                changes = [*ddl.COLUMN_CHANGES, *ddl.RANGE_CHANGES * table.has_ranges]
-                ddl.change_table(user, table, handle, rng.choice(changes))
+                ddl.alter_somehow(user, table, handle)
     if last is not None:
         run.epilogues.append(functools.partial(_restore, table, root, key, last))
 

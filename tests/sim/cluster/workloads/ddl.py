@@ -158,6 +158,10 @@ COLUMN_CHANGES: list[Change] = [add_column, add_column, _drop_column, _rename_co
 RANGE_CHANGES: list[Change] = [_add_range, _drop_range]
 
 
+def alter_somehow(user: User, table: Table, handle: kudu.Table) -> None:
+    change_table(user, table, handle, user.rng.choice([*COLUMN_CHANGES, *RANGE_CHANGES * table.has_ranges]))
+
+
 # -- tables ------------------------------------------------------------------------------------------------------------
 def rename(user: User, table: Table, handle: kudu.Table) -> None:
     name = f"table{next(user.run.model.numbers)}"

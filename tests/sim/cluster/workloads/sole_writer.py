@@ -115,12 +115,14 @@ class _OwnTable:
             self._rows = rows
 
     def _write_across_ranges(self) -> None:
-        """An atomic batch with a row of another range, or of none, writes nothing."""
+        """An atomic batch with a row of another range, or of none, is refused and writes nothing."""
         inside = self._rng.choice(self._ranges)
         keys = self._rng.sample([inside[0], self._rng.choice([key for key in (-1, *_KEYS) if key not in inside])], 2)
-        with suppress(InvalidArgument, RowNotFound), self._table.atomic_batch(timeout=60) as batch:
-            for key in keys:
-                batch.upsert({"id": key, "n": -100})
+        with suppress(InvalidArgument, RowNotFound):
+            with self._table.atomic_batch(timeout=60) as batch:
+                for key in keys:
+                    batch.upsert({"id": key, "n": -100})
+            raise Violation(f"an atomic batch across ranges is accepted\n{self._name}: keys {keys}")
         self.check(self._user)
 
     def _replace_tablet(self) -> None:

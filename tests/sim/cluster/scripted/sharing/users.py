@@ -336,7 +336,11 @@ class TabletUser(User):
         log = self.shared.log
         last = log.durable.index
         if (first := max(log.first_index, last - 3)) <= last:
-            with contextlib.suppress(Collected), log.anchor(first, self.name):
+            try:
+                anchor = log.anchor(first, self.name)
+            except Collected:
+                return
+            with anchor:
                 for index, entry in zip(range(first, last + 1), log.read(first), strict=False):
                     assert entry.index == index, "a reader of the log skips or repeats entries"
                     self.rest()
