@@ -17,7 +17,8 @@ _CRASHES = ("kill", "cut_power", "cut_power", "crash_repeatedly")
 # Their state outlives log GC.
 _ACROSS_RESTARTS = ("alter_columns", "alter_ranges", "follow_changes", "retry_late", "write_alone")
 _WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses", "expire_ranges", "restrict_users",
-                 "interrupt_ddl", "interrupt_tablet_copy", "race_ddl", "work_during_outage")
+                 "interrupt_ddl", "interrupt_scans", "interrupt_tablet_copy", "race_ddl", "repeat_outdated_requests",
+                 "work_during_outage")
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:

@@ -85,6 +85,7 @@ def _constant(knob: str, module: object, name: str, *values: int) -> None:
 _constant("usage_report_bytes", machine, "REPORT_EVERY_BYTES_MIN", 1)
 _constant("tablet_copy_commit_bytes", copied_files, "_COMMIT_BYTES", 1)
 _constant("tablet_copy_superblock_bytes", copy_service, "_SUPERBLOCK_BYTES", 1)
+_constant("tablet_copy_sessions", server, "_SESSIONS_MAX", 1)
 _constant("bootstrap_pending_bytes", recovery, "PENDING_BYTES_MAX", 1)
 _constant("undecided_bytes", decider, "QUEUED_BYTES_MAX", 200)
 _constant("decided_writes", decider, "ROUND_WRITES_MAX", 1, 2)

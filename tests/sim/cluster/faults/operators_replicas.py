@@ -107,7 +107,7 @@ def contend_for_leadership(run: Run, rng: random.Random) -> None:
         return
     (tablet_id, tablet, others), servers = picked, Census(run.cluster).servers
     for uuid in rng.choices([tablet.leader, *tablet.members], k=rng.randint(3, 10)):
-        successor = rng.choice([*tablet.members, *others]).encode()
+        successor = rng.choice([*tablet.members, *others, "0" * 32]).encode()
         method, how = rng.choice((("RunLeaderElection", {}), ("LeaderStepDown", {"mode": "ABRUPT"}),
                                   ("LeaderStepDown", {"mode": "GRACEFUL", "new_leader_uuid": successor})))
         if uuid in servers and run.wait(rng.choice((0, 0, rng.random())) * run.plan.settings.heartbeat_s):
@@ -163,21 +163,22 @@ def configure_table(run: Run, rng: random.Random) -> None:
 @fault()
 def inspect_cluster(run: Run, rng: random.Random) -> None:
     """Commands that change nothing. They may fail, but must not crash, whatever state they find."""
-    for _ in range(rng.randint(4, 12)):
-        if not (picked := pick_tablet(run, rng)):
-            return
-        tablet_id, name, server = picked[0], picked[1].table_name, rng.choice(run.cluster.tservers)
-        command(run, *rng.choice((
-            ("master", "list", "MASTERS"), ("tserver", "list", "MASTERS"), ("tserver", "status", server.address),
-            ("table", "list", "MASTERS", "--list_tablets"), ("table", "list_in_flight", "MASTERS"),
-            ("table", "describe", "MASTERS", name), ("table", "statistics", "MASTERS", name),
-            ("table", "scan", "MASTERS", name, "--columns=key"), ("tablet", "info", "MASTERS", f"{tablet_id},missing"),
-            ("remote_replica", "list", server.address), ("remote_replica", "check", server.address),
-            ("remote_replica", "dump", server.address, tablet_id), *[("cluster", "doctor", "MASTERS")] * 4,
-            ("tserver", "dump_memtrackers", server.address), ("tserver", "timestamp", server.address),
-            ("cluster", "rebalance", "MASTERS", "--report_only", "--output_replica_distribution_details"),
-            ("tserver", "decommission", "MASTERS", server.address, "--dry_run"))))
-        if not run.wait(rng.uniform(0, 3) * run.plan.settings.heartbeat_s):
+    if not (picked := pick_tablet(run, rng)):
+        return
+    tablet_id, name, server = picked[0], picked[1].table_name, rng.choice(run.cluster.tservers)
+    commands = [
+        ("master", "list", "MASTERS"), ("tserver", "list", "MASTERS"), ("tserver", "status", server.address),
+        ("table", "list", "MASTERS", "--list_tablets"), ("table", "list_in_flight", "MASTERS"),
+        ("table", "describe", "MASTERS", name), ("table", "statistics", "MASTERS", name),
+        ("table", "scan", "MASTERS", name, "--columns=key"), ("tablet", "info", "MASTERS", f"{tablet_id},{'0' * 32}"),
+        ("remote_replica", "list", server.address), ("remote_replica", "check", server.address),
+        ("remote_replica", "dump", server.address, tablet_id), *[("cluster", "doctor", "MASTERS")] * 2,
+        ("tserver", "dump_memtrackers", server.address), ("tserver", "timestamp", server.address),
+        ("cluster", "rebalance", "MASTERS", "--report_only", "--output_replica_distribution_details"),
+        ("tserver", "decommission", "MASTERS", server.address, "--dry_run")]
+    for arguments in rng.sample(commands, len(commands)):
+        command(run, *arguments)
+        if not run.wait(rng.random() * run.plan.settings.heartbeat_s):
             return
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import random
 import time
+from collections.abc import Iterator
 
 from kudu_storage.fs.files.layout import RECOVERY_SUFFIX
 from sim.cluster.cluster import Server
@@ -36,6 +37,18 @@ def start_later(run: Run, rng: random.Random, servers: list[Server]) -> None:
         if is_staggered or server is servers[0]:
             run.wait(outage_s(run, rng))
         start(server)
+
+
+@contextlib.contextmanager
+def paused(servers: list[Server]) -> Iterator[None]:
+    processes = [server.process for server in servers]
+    note(f"pause {names(servers)}")
+    for process in processes:
+        process.set_paused(True)
+    yield
+    note(f"resume {names(servers)}")
+    for process in processes:
+        process.set_paused(False)
 
 
 def interrupt_startup(run: Run, rng: random.Random, server: Server, *, cuts_power: bool = False) -> None:
@@ -118,11 +131,5 @@ def restart(run: Run, rng: random.Random) -> None:
 def pause(run: Run, rng: random.Random) -> None:
     with claim_some(run, rng) as servers:
         wait_for_a_bad_moment(run, rng, servers)
-        processes = [server.process for server in servers]
-        note(f"pause {names(servers)}")
-        for process in processes:
-            process.set_paused(True)
-        run.wait(outage_s(run, rng))
-        note(f"resume {names(servers)}")
-        for process in processes:
-            process.set_paused(False)
+        with paused(servers):
+            run.wait(outage_s(run, rng))

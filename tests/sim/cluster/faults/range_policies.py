@@ -12,6 +12,7 @@ from kudu_storage.common.times import utc_text
 from kudu_storage.errors import KuduNotFound, RowNotFound
 from sim.cluster.admin import healing_time_s
 from sim.cluster.faults.clocks import far_off, pass_time
+from sim.cluster.faults.processes import crash, start_later
 from sim.cluster.registry import fault
 from sim.cluster.run import Run, Violation
 from sim.cluster.workloads.ddl import RESERVE_S
@@ -42,7 +43,8 @@ class _TimedTable:
         first = max(range_days(user.client, self.name)) + 1
         self._own_days = days = range(first, first + 4)
         alterer = user.client.new_table_alterer(user.client.table(self.name))
-        alterer.add_range_partition({"at": days.start * DAY_MICROS}, {"at": days.stop * DAY_MICROS}).alter()
+        alterer.add_range_partition({"at": days.start * DAY_MICROS}, {"at": days.stop * DAY_MICROS})
+        alterer.alter()
         user.client.table(self.name).upsert({"at": days[-1] * DAY_MICROS, "day": days[-1]})
         self._written.add(days[-1])
         change_policy(user.client, self.name, paused="false")
@@ -111,6 +113,15 @@ class _TimedTable:
         client.delete_table(self.name)      # Otherwise later checks would see its tablets come and go.
 
 
+@contextlib.contextmanager
+def _server_down(user: User) -> Iterator[None]:
+    """Too few may be left for a new range."""
+    with user.run.claim(user.rng, user.run.cluster.tservers) as servers:
+        crash(user.run, user.rng, servers)
+        yield
+        start_later(user.run, user.rng, servers)
+
+
 @fault(weight=4)
 def expire_ranges(run: Run, rng: random.Random) -> None:
     table, heartbeat_s = _TimedTable(run, rng), run.plan.settings.heartbeat_s
@@ -121,7 +132,7 @@ def expire_ranges(run: Run, rng: random.Random) -> None:
             table.add_long_range(user)
         for _ in range(rng.randint(2, 5)):
             table.write(user)
-            with rng.choice((table.paused, table.soft_deleted, *[contextlib.nullcontext] * 2))(user):
+            with rng.choice((table.paused, table.soft_deleted, _server_down, *[contextlib.nullcontext] * 2))(user):
                 if rng.random() < 0.25:
                     with far_off(run, rng, rng.choice(run.cluster.masters).host, rng.uniform(3, 6) * DAY_S):
                         time.sleep(_POLICY_INTERVAL_S + heartbeat_s)

@@ -1,4 +1,4 @@
-"""Faults in the middle of a replica's creation, copy, deletion or bootstrap, which are too short to meet by chance."""
+"""Faults in the middle of a tablet copy, of DDL, of a bootstrap or of a scan, which are too short to meet by chance."""
 from __future__ import annotations
 
 import random
@@ -9,15 +9,18 @@ from sim.cluster.faults.choices import log_uniform, outage_s
 from sim.cluster.faults.network import separate
 from sim.cluster.faults.operators_replicas import pick_tablet
 from sim.cluster.faults.outages import fill_logs
-from sim.cluster.faults.processes import crash, start, start_later
+from sim.cluster.faults.processes import crash, paused, start, start_later
 from sim.cluster.faults.resources import failing, short_of_descriptors, short_of_space
 from sim.cluster.registry import fault
 from sim.cluster.replication import Census
 from sim.cluster.run import Run
 from sim.cluster.workloads import ddl
+from sim.cluster.workloads.reading import look_up_some, scan_some
 from sim.cluster.workloads.users import connected
 from sim.cluster.workloads.writing import write_some
 from sim.cluster.world import note
+
+_SCANS_MAX = 6
 
 
 def _wait_for_work(run: Run, rng: random.Random, server: Server, count_max: int) -> None:
@@ -26,19 +29,20 @@ def _wait_for_work(run: Run, rng: random.Random, server: Server, count_max: int)
 
 def _strike(run: Run, rng: random.Random, server: Server) -> None:
     """With any kind of fault. The caller has claimed the server."""
-    kind, disks = rng.choice(("crash", "crash", "stop", "cut", "space", "descriptors", "errors")), server.host.disks
+    kind = rng.choice(("crash", "restart", "stop", "pause", "cut", "space", "descriptors", "errors"))
     if kind == "cut":
         separate(run, rng, [server.host], [other.host for other in run.cluster.servers], outage_s(run, rng))
     elif kind == "stop":
         note(f"stop {server}")
         server.stop()
         start_later(run, rng, [server])
-    elif kind == "crash":
+    elif kind in ("crash", "restart"):
         crash(run, rng, [server], cuts_power=rng.random() < 0.5)
-        start_later(run, rng, [server])
+        start(server) if kind == "restart" else start_later(run, rng, [server])
     else:
+        disks = server.host.disks
         with {"space": short_of_space(run, disks, 0), "descriptors": short_of_descriptors(rng, [server]),
-              "errors": failing(run, rng, [server], disks)}[kind]:
+              "errors": failing(run, rng, [server], disks), "pause": paused([server])}[kind]:
             run.wait(outage_s(run, rng))
 
 
@@ -100,3 +104,32 @@ def interrupt_bootstrap(run: Run, rng: random.Random) -> None:
             start(server)
             _wait_for_work(run, rng, server, 30)
             _strike(run, rng, server)
+
+
+@fault(weight=3, flags={"flush_threshold_secs": 1}, tserver_flags={"scanner_batch_size_rows": 4})
+def interrupt_scans(run: Run, rng: random.Random) -> None:
+    """Several clients read flushed rows. Their server is struck, or their table loses a range or is dropped."""
+    def read(own_rng: random.Random) -> None:
+        with connected(run, own_rng) as reader:
+            for _ in range(_SCANS_MAX):
+                if not run.is_calm and (opened := reader.open(table)) is not None:
+                    scan_some(reader, table, opened, is_slow=own_rng.random() < 0.3)
+                    look_up_some(reader, table, opened)
+                    run.wait(own_rng.random() * heartbeat_s)
+
+    heartbeat_s = run.plan.settings.heartbeat_s
+    with connected(run, rng) as user:
+        if (table := user.create_table(needs_ranges=True)) is None or (handle := user.open(table)) is None:
+            return
+        for _ in range(3):
+            write_some(user, table, handle, "manual")
+        run.wait(5 * heartbeat_s)
+        readers = [run.start_thread(host, read, random.Random(rng.random())) for host in run.client_hosts]
+        run.wait(rng.choice((0, rng.random())) * heartbeat_s)
+        if rng.random() < 0.3:
+            ddl.change_table(user, table, handle, rng.choice((ddl.drop, *ddl.RANGE_CHANGES)))
+        with run.claim(rng, run.cluster.tservers) as servers:
+            for server in servers:
+                _strike(run, rng, server)
+        for thread in readers:
+            thread.join()

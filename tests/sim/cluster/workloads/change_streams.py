@@ -87,12 +87,14 @@ def _consume(user: User, table: Table, handle: kudu.Table, mirror: Mirror) -> No
             if has_come and (moment == "after" or (moment == "checkpoint" and isinstance(event, Checkpoint))):
                 run.counts[f"streams that stop after {kind.__name__}"] += 1
                 return
-            if run.is_calm or not table.is_live:
+            if run.is_calm:
                 return
-            if rng.random() < 0.35 and (current := user.open(table)) is not None:
+            if table.is_live and rng.random() < 0.35 and (current := user.open(table)) is not None:
                 write_some(user, table, current)
                 if rng.random() < 0.2:
                     _alter(user, table, current)
+                elif rng.random() < 0.05:
+                    ddl.change_table(user, table, current, ddl.drop)
 
 
 def _alter(user: User, table: Table, handle: kudu.Table) -> None:
