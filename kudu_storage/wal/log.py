@@ -564,6 +564,9 @@ class Log(LogConsumers, LogAppender):
             LogPoisoned: A write or sync failed. Reopen the log.
             LogClosed: The log is closed.
         """
+        return self._gc()
+
+    def _gc(self, first_kept_sequence: int | None = None) -> GcResult:
         self._require_open()
         with self._mutex:
             self._require_open()
@@ -572,7 +575,9 @@ class Log(LogConsumers, LogAppender):
                 self._archive.hurry()
             with self._atomic_step():
                 state, segments = self._view()
-                return self._collector.collect(segments, self._end_index(state, segments), self._closed_segments)
+                collector = self._collector if first_kept_sequence is None else self._collector.retaining(
+                    sum(facts.sequence >= first_kept_sequence for facts in segments))
+                return collector.collect(segments, self._end_index(state, segments), self._closed_segments)
 
     def _start_auto_gc(self) -> None:
         """The log was just opened. It is closed if this fails."""

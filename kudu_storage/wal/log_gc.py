@@ -64,6 +64,11 @@ class Collector:
     disk: Disk
     archive_facts: Callable[[], ArchiveFacts] | None = None
 
+    def retaining(self, count: int) -> Collector:
+        """Return a collector that also retains the newest `count` segments."""
+        least, most = max(count, self.policy.segments_min), max(count, self.policy.segments_max)
+        return replace(self, policy=replace(self.policy, segments_min=least, segments_max=most))
+
     def plan(self, segments: list[SegmentFacts], end_index: int) -> GcPlan:
         """Return what could be removed now. A new anchor may still change that."""
         return plan_gc(segments, anchors=self.anchors.holders(), durable_index=end_index,

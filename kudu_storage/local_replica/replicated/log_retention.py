@@ -26,6 +26,7 @@ from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER, TabletRows
 from kudu_storage.wal.anchors import Anchor, AnchorKind
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.reader import open_segment
+from kudu_storage.wal.retention import GcPlan
 
 PEERS_OWNER: Final = "peers that lag"
 SCHEMA_OWNER: Final = "a schema change"
@@ -115,6 +116,10 @@ class KeptLog:
             self._anchor(SCHEMA_OWNER, min(lacking))
             left = [found for found in left if found[1] <= version]
 
+    def _loses_alteration(self, plan: GcPlan) -> bool:
+        return any(index < (plan.first_kept_index or 0) and made > self._version_in(plan.keep[0].sequence)
+                   for index, made in self._alterations)
+
     def _version_in(self, sequence: int) -> int:
         if sequence not in self._versions:
             with open_segment(os.path.join(self.log.path, segment_name(sequence)), ignore_footer=True) as segment:
@@ -125,13 +130,12 @@ class KeptLog:
         with self._lock:
             self.move_anchors()
             plan = self.log.gc_plan()
-            if not plan.remove:
+            # A tablet copy may release its anchor at any time. So K4 is checked for this plan, and GC goes no further.
+            if not plan.remove or self._loses_alteration(plan):
                 return 0
             self.sync_log()
             write_results(self.log.path, results_bytes(self._results), self._disk)
             if self._alterations:
                 write_log_start(self.log.path, plan.keep[0].sequence, self._disk)
             self._versions.clear()
-            # A tablet copy may release its anchor meanwhile, and K4 was checked against this plan.
-            with self.log.anchor(plan.first_kept_index or 0, "log GC"):
-                return self.log.gc().bytes
+            return self.log._gc(plan.keep[0].sequence).bytes

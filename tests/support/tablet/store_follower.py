@@ -24,9 +24,12 @@ class Follower:
         lay_out(self.roots, {server_instance(self.roots).uuid: "127.0.0.1:1"}, schema)
         self.history_seconds = history_seconds
         self.open()
+        self._enter_term(1)
+
+    def _enter_term(self, term):
         path = self.roots.metadata_root / "consensus-meta" / TABLET
         consensus = read_consensus_metadata(path).message
-        consensus.current_term = 1      # As in Raft, the term is durable before its operations.
+        consensus.current_term = self._term = term      # As in Raft, the term is durable before its operations.
         write_consensus_metadata(path, consensus)
 
     def open(self, directory=None):
@@ -38,14 +41,18 @@ class Follower:
                                   log_options={"segment_size": "16KiB", "compression": "none", "durability": "os"},
                                   limits=RowLimits(), segments_max=1)
 
-    def append(self, request, ahead=0, id_of_request=None):
+    def append(self, request, ahead=0, id_of_request=None, replaces=None):
+        """replaces: the index from which the operation replaces those of the log, in the next term."""
+        if replaces:
+            self._enter_term(self._term + 1)
         is_write = request.DESCRIPTOR.name == "WriteRequestPB"
         message = message_class("kudu.consensus.ReplicateMsg")(
-            id={"term": 1, "index": self.store.log.last.index + 1}, timestamp=self.clock.timestamp() + ahead,
-            op_type=3 if is_write else 4, **{"write_request" if is_write else "alter_schema_request": request})
+            id={"term": self._term, "index": replaces or self.store.log.last.index + 1},
+            timestamp=self.clock.timestamp() + ahead, op_type=3 if is_write else 4,
+            **{"write_request" if is_write else "alter_schema_request": request})
         if id_of_request:
             message.request_id.ParseFromString(id_of_request)
-        self.store.log.append_replicate(message).wait()
+        self.store.log.append_replicate(message, replace=bool(replaces)).wait()
         return message
 
     def apply(self, last=None):
@@ -64,7 +71,7 @@ class Follower:
         self.store.kept.peers_need = 1 << 62
         while self.store.log.first_index <= last:
             self.store.log.append_replicate(message_class("kudu.consensus.ReplicateMsg")(
-                id={"term": 1, "index": self.store.log.last.index + 1}, timestamp=self.clock.timestamp(),
+                id={"term": self._term, "index": self.store.log.last.index + 1}, timestamp=self.clock.timestamp(),
                 op_type="NO_OP", noop_request={"payload_for_tests": b"x" * 9000})).wait()
             self.apply()
             self.store.kept.collect_log()

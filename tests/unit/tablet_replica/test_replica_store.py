@@ -9,6 +9,7 @@ import pytest
 from support.tablet.store_follower import SECOND, Follower
 from support.tablet.write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
 
+from kudu_storage import Log
 from kudu_storage.local_replica.replicated import STALE, recovery
 from kudu_storage.protos import message_class
 from kudu_storage.replay import recovered_rows
@@ -232,3 +233,42 @@ def test_a_restart_after_log_gc_of_a_schema_change_keeps_the_retained_segments(f
     assert (follower.store.log.first_index, follower.store.log.last) == retained
     follower.apply()
     assert [row[2] for row in follower.rows()] == list(range(10))
+
+
+def test_log_gc_deletes_replaced_operations_whose_indexes_the_retained_segment_has_again(follower):
+    for key in range(3):
+        follower.append(inserts((key, "x" * 20_000)))
+    for key in range(4):
+        follower.append(inserts((key, "new")), replaces=None if key else 1)
+    follower.apply()
+    follower.store.maintenance.flush_memory()
+    assert follower.store.kept.collect_log() > 0
+    assert len(follower.store.log.segments()) == 1
+    follower.open()
+    assert follower.rows() == [(key, "new") for key in range(4)]
+
+
+@pytest.mark.parametrize(("anchored", "plan_count"), [(1, 1), (3, 1), (3, 2)])
+def test_log_gc_keeps_a_schema_change_whenever_an_anchor_is_released(follower, monkeypatch, anchored, plan_count):
+    for key in range(2):
+        follower.append(inserts((key, "x" * 20_000)))
+    follower.append(alter_request(WIDE, 1))
+    copy = follower.store.log.anchor(anchored, "a tablet copy")
+    for key in range(2, 12):
+        follower.append(inserts((key, "x" * 9000, key), schema=WIDE))
+    follower.apply(10)
+    follower.store.maintenance.flush_memory()
+    plans, gc_plan = [], Log.gc_plan
+
+    def plan_and_release(log):
+        plans.append(gc_plan(log))
+        if len(plans) == plan_count:
+            copy.release()
+        return plans[-1]
+
+    monkeypatch.setattr(Log, "gc_plan", plan_and_release)
+    follower.store.kept.collect_log()
+    assert follower.store.log.first_index <= 3
+    follower.open()
+    follower.apply()
+    assert len(follower.rows()) == 12

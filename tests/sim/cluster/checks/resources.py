@@ -158,7 +158,7 @@ def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
     if anchors:
         yield f"a log anchor is never released\n{anchors}"
     elif len(segments := log.segments()) > _SEGMENTS_MAX and len(segments) > _segments_for_schema_changes(tablet):
-        yield f"log segments are not deleted\n{len(segments)} segments"
+        yield f"log segments are not deleted\n{len(segments)} segments, retained by {log.gc_plan().blocked_by}"
     if orphans := tablet.store.metadata.message.orphaned_blocks:
         yield f"orphaned blocks stay listed\n{len(orphans)} blocks"
     if isinstance(server, Master) or _history_age_s(server, tablet) < 0:
