@@ -17,6 +17,7 @@ import importlib
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.base.disk import Disk
@@ -264,15 +265,10 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         if allow_added_columns and schema is None:
             raise InvalidArgument("allow_added_columns has no effect without create", advice="create=schema")
         roots.unlock(provider_of(options.get("key")))
-        if allow_added_columns and schema and not read_only and (found := find(roots, tablet_id, table_name)):
-            tablet = cls.open(path, found, fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir, disk=disk,
-                              shared=shared, timeout=timeout, **options)
-            try:
-                check_same(tablet.schema, schema, tablet.path, allows_added=True)
-            except BaseException:
-                tablet.close()
-                raise
-            return tablet
+        if allow_added_columns and schema and not read_only:
+            return _open_with_added_columns(schema, lambda: find(roots, tablet_id, table_name), partial(
+                cls.open, path, tablet_id=tablet_id, table_name=table_name, fs_data_dirs=fs_data_dirs,
+                fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, **options))
         if shared:
             if schema is None:
                 choose(roots, tablet_id, table_name)        # No file is made in a directory that has no such table.
@@ -744,6 +740,23 @@ def _check_options(options: Mapping[str, Any], schema: Schema | None) -> None:
     _Settings.of(options)
     provider_of(options.get("key"))
     check_log_options(**_log_options(options))
+
+
+def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None], open_tablet: Callable[..., Tablet]
+                             ) -> Tablet:
+    if (found := find_id()) is None:
+        try:
+            return open_tablet(create=schema)
+        except InvalidArgument:
+            if (found := find_id()) is None:        # Otherwise another process has created the table meanwhile.
+                raise
+    tablet = open_tablet(tablet_id=found, table_name=None)
+    try:
+        check_same(tablet.schema, schema, tablet.path, allows_added=True)
+    except BaseException:
+        tablet.close()
+        raise
+    return tablet
 
 
 def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], timeout: float | None, *,

@@ -169,6 +169,20 @@ def test_an_earlier_version_of_a_program_may_allow_added_columns(tmp_path, share
         open_earlier(None, allow_added_columns=True)
 
 
+@pytest.mark.parametrize("shared", [False, True])
+def test_added_columns_are_allowed_if_a_later_version_creates_the_table_meanwhile(tmp_path, monkeypatch, shared):
+    def find_too_early(*_):
+        monkeypatch.undo()
+        with Tablet.create(tmp_path, people_schema(), shared=shared) as later:
+            alterer = later.new_table_alterer()
+            alterer.add_column("age", kudu.int32)
+            alterer.alter()
+
+    monkeypatch.setattr("kudu_storage.embedded.tablet.find", find_too_early)
+    with Tablet.open(tmp_path, create=people_schema(), shared=shared, allow_added_columns=True) as tablet:
+        assert "age" in tablet.schema.names
+
+
 def test_a_pickle_opens_the_same_log_or_tablet(tmp_path):
     with Log.open(tmp_path / "log", create=True, shared=True) as log, \
             Tablet.create(tmp_path / "table", people_schema(), shared=True) as tablet:
