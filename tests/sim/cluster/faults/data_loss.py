@@ -229,9 +229,12 @@ def _lagging_tablets(census: Census, absent_uuid: str, is_calm: bool) -> list[st
     """Those that have the absent server as a member, and another member that lacks committed operations.
 
     A member that has fallen behind log GC can be replaced only after the absent server is back, as in Kudu. That is
-    safe once no fault can stop the leader.
+    safe once no fault can stop the leader. Likewise for a member that has missed the tablet's creation and cannot vote.
     """
     def has_caught_up(tablet_id: str, uuids: set[str], leader: str) -> bool:
+        if is_calm and len(uuids) == 2 and any(
+                uuid in census.servers and not census.replica(uuid, tablet_id) for uuid in uuids):
+            return True
         rafts = {uuid: replica.raft for uuid in uuids if (replica := census.replica(uuid, tablet_id)) and replica.raft}
         lead = rafts.get(leader)
         if lead is None or lead.leader_id != leader or len(rafts) < len(uuids):
