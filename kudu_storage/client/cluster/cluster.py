@@ -16,6 +16,7 @@ from kudu_storage.client.cluster.propagation import Propagation
 from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.retry_policy import Next, after_call
 from kudu_storage.client.cluster.servers import CLOCK, Servers
+from kudu_storage.client.cluster.shared_task import SharedTask
 from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.client.cluster.tablets import Locations, Route, Tablet, TabletServer
 from kudu_storage.client.cluster.writer import Writer
@@ -192,10 +193,18 @@ class Cluster:
 
     async def disconnect(self, grace_s: float) -> None:
         """Close all connections, and stay usable. RPCs in flight get `grace_s` to finish."""
-        await self.masters.abandon_search()
-        if (leader := self.masters.known_leader) is not None:
-            self.masters.forget(leader)
-        await self.servers.reconnect(grace_s)
+        await self._abandon_lookups()
+        while True:
+            if (leader := self.masters.known_leader) is not None:
+                self.masters.forget(leader)
+            await self.servers.reconnect(grace_s)
+            if not await self._abandon_lookups():       # An operation that has ended meanwhile may have left one.
+                return
+
+    async def _abandon_lookups(self) -> bool:
+        """End those that have outlived their callers, and would open connections. Returns whether there were any."""
+        lookups: list[SharedTask[Any]] = [*self.locations.loads.values(), self.masters.search]
+        return True in [await lookup.abandon() for lookup in lookups]
 
     async def close(self) -> None:
         await self.servers.close()

@@ -24,6 +24,7 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.retry_policy import MASTER_NOT_THE_LEADER, Next, after_call, after_master_error
 from kudu_storage.client.cluster.servers import MASTER, Servers
+from kudu_storage.client.cluster.shared_task import SharedTask
 from kudu_storage.errors import (
     CallTimeout,
     ClusterError,
@@ -64,8 +65,7 @@ class Masters:
         self._servers = servers
         self.rpc_timeout_s = rpc_timeout_s
         self._leader: Leader | None = None
-        self._search: asyncio.Task[Leader] | None = None
-        self._waiter_count = 0                              # of that search
+        self.search = SharedTask[Leader]()
         self._all_there_are: tuple[Address, ...] = ()       # as a follower listed them
         self._first_members: tuple[Address, ...] = ()       # as the first leader that was found listed them
         self._added: list[Address] = []                     # masters that have joined since then
@@ -87,7 +87,7 @@ class Masters:
         while self._leader is None:
             try:
                 async with asyncio.timeout_at(deadline.at):
-                    return await self._found()
+                    return await self.search.result(self._ask_all)
             except RpcError as error:           # CallTimeout is one: a master was silent, and there is time left
                 if after_call(error) is Next.FAIL:
                     raise refusal(error) from error
@@ -95,24 +95,6 @@ class Masters:
             except TimeoutError as error:
                 raise deadline.expired(what) from error
         return self._leader
-
-    async def _found(self) -> Leader:
-        if self._search is None or self._search.done():
-            self._search = asyncio.get_running_loop().create_task(self._ask_all(), name="find the leading master")
-            # All callers may have timed out before the search fails; asyncio would then print its error.
-            self._search.add_done_callback(lambda search: search.cancelled() or search.exception())
-        self._waiter_count += 1
-        try:
-            return await asyncio.shield(self._search)
-        finally:
-            self._waiter_count -= 1
-
-    async def abandon_search(self) -> None:
-        """End a search that has outlived its callers, so that it opens no more connections."""
-        if (search := self._search) is not None and not self._waiter_count:
-            self._search = None
-            search.cancel()
-            await asyncio.wait([search])
 
     async def _ask_all(self) -> Leader:
         asked = {asyncio.ensure_future(self._ask(address)): address for address in self._candidates()}

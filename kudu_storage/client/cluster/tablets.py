@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -21,6 +22,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
+from kudu_storage.client.cluster.shared_task import SharedTask
 from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.errors import KuduTimedOut
 from kudu_storage.protos import pb
@@ -97,20 +99,15 @@ class Locations:
     def __init__(self, masters: Masters) -> None:
         self._masters = masters
         self._maps: dict[str, TabletMap] = {}
-        self._loading: dict[str, asyncio.Task[TabletMap]] = {}
+        self.loads: defaultdict[str, SharedTask[TabletMap]] = defaultdict(SharedTask)       # by table id
 
     async def map_of(self, table: TableInfo, deadline: Deadline, *, newer_than: float = float("-inf")) -> TabletMap:
         """Return the table's map, fetching a new one unless the cached one was made after `newer_than`."""
         found = self._maps.get(table.id)
         while found is None or found.made_at <= newer_than:
-            task = self._loading.get(table.id)
-            if task is None or task.done():
-                task = self._loading[table.id] = asyncio.get_running_loop().create_task(self._load(table, deadline))
-                # All callers may have timed out before it fails; asyncio would then print its error.
-                task.add_done_callback(lambda done: done.cancelled() or done.exception())
             try:
                 async with asyncio.timeout_at(deadline.at):
-                    found = await asyncio.shield(task)
+                    found = await self.loads[table.id].result(lambda: self._load(table, deadline))
             except TimeoutError as error:       # KuduTimedOut is one: perhaps only another caller's time is over
                 if deadline.is_over or not isinstance(error, KuduTimedOut):
                     raise deadline.expired(f"finding the tablets of {table.name}") from error

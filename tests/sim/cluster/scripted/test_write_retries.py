@@ -1,6 +1,7 @@
 """Writes that the client retries because their leader or its responses are lost."""
 from __future__ import annotations
 
+import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,6 +10,7 @@ import pytest
 from support.servers.counters import create_counter
 
 from kudu_storage.client import arrow_writes
+from kudu_storage.client.cluster.deadlines import Deadline
 
 
 def increments_with_lost_responses(cluster, client, count):
@@ -43,3 +45,20 @@ def test_the_retried_batches_of_a_frame_keep_their_order(cluster, client, monkey
         table.apply_arrow(pyarrow.table({"id": [key] * 3, "n": [1, 2, 3]}), "upsert")
         assert table.get(key)["n"] == 3
         cluster.restore()
+
+
+@pytest.mark.slow
+def test_a_lookup_that_outlives_its_caller_leaves_no_connection_after_close(cluster, client):
+    info, core, master = create_counter(client).info, client.cluster, cluster.masters[0]
+
+    async def look_up_and_disconnect():
+        lookup = asyncio.create_task(core.locations.map_of(info, Deadline(60), newer_than=core.time()))
+        await asyncio.sleep(0.1)
+        lookup.cancel()
+        await asyncio.sleep(0.1)
+        await core.disconnect(0.1)
+        await asyncio.sleep(1)
+        return core.servers._channels
+
+    cluster.pause(master)
+    assert not client.run(look_up_and_disconnect())

@@ -1,0 +1,37 @@
+"""A lookup that concurrent callers share. It outlives their timeouts, so that impatient ones succeed in the end."""
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, Generic, TypeVar
+
+_T = TypeVar("_T")
+
+
+class SharedTask(Generic[_T]):
+    """At most one task at a time. Runs on the event loop."""
+
+    def __init__(self) -> None:
+        self._task: asyncio.Task[_T] | None = None
+        self._waiter_count = 0
+
+    async def result(self, start: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
+        """Wait for the task in progress, or else for a new one."""
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(start())
+            # All callers may have timed out before it fails; asyncio would then print its error.
+            self._task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self._waiter_count += 1
+        try:
+            return await asyncio.shield(self._task)
+        finally:
+            self._waiter_count -= 1
+
+    async def abandon(self) -> bool:
+        """End a task that has outlived its callers, and return whether there was one."""
+        if (task := self._task) is None or task.done() or self._waiter_count:
+            return False
+        self._task = None
+        task.cancel()
+        await asyncio.wait([task])
+        return True
