@@ -15,7 +15,8 @@ from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import Handle
-from kudu_storage.errors import InvalidArgument, ViewOutdated
+from kudu_storage.embedded.tablet import Tablet
+from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
@@ -121,3 +122,33 @@ class GuestChangeStream(ChangeStream):
 
     def _release(self) -> None:
         self._handle = None
+
+
+class OwnerChangeStream(GuestChangeStream):
+    """Reads the owner's tablet directly. Once that has failed and is opened again, it goes on as a guest's stream."""
+
+    def __init__(self, own: Tablet, rows: GuestRows, since: str | None, follow: bool, timeout: float) -> None:
+        super().__init__(rows, since, follow, timeout)
+        self._direct: ChangeStream | None = own.changes(since, follow=follow, timeout=timeout)
+        self._rounds = self._direct._rounds
+
+    def _step(self) -> None:
+        if self._direct is None:
+            super()._step()
+            return
+        try:
+            self._direct._step()
+        except (TabletClosed, TabletFailed):
+            if self._link.is_closed:
+                raise
+            self._direct = None
+
+    def close(self) -> None:
+        self._is_closed = True
+        if (direct := self._direct) is not None:
+            direct._is_closed = True        # This ends a step that waits.
+        super().close()
+
+    def _release(self) -> None:
+        super()._release()
+        self._direct = None

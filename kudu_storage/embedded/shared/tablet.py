@@ -13,7 +13,7 @@ from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.guest_rows import Description, GuestRows
-from kudu_storage.embedded.shared.guest_scans import GuestChangeStream, GuestOpener
+from kudu_storage.embedded.shared.guest_scans import GuestChangeStream, GuestOpener, OwnerChangeStream
 from kudu_storage.embedded.shared.guest_transaction import GuestStaging
 from kudu_storage.embedded.shared.guest_writes import GuestLeader
 from kudu_storage.embedded.shared.link import Link
@@ -282,7 +282,7 @@ class SharedTablet(Tablet):
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
         if (own := self._own) is not None:
-            return self._keeping(own.changes(since, follow=follow, timeout=timeout))
+            return self._keeping(OwnerChangeStream(own, self._guest, since, follow, timeout))
         self._guest.require_usable()
         return self._keeping(GuestChangeStream(self._guest, since, follow, timeout))
 

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 
 import pyarrow as pa
 import pytest
+from support.models.mirror import Mirror
 from support.sharing import Watched, is_owner, people_schema, public_names, responses_lost
 from support.waiting import WAIT_S, wait_until
 
@@ -337,6 +338,18 @@ def test_a_failed_tablet_is_reopened_by_the_next_call(owner, guest):
         owner._membership.local.log.writer.poison(errno.EIO)
         tablet.insert_arrow(people([key]))
         assert guest.count() == owner.count() == key + 1
+
+
+def test_change_streams_outlive_a_failed_tablet(owner, guest):
+    with owner.changes() as of_owner, guest.changes() as of_guest:
+        mirrors = {of_owner: Mirror(), of_guest: Mirror()}
+        for key in range(3):
+            guest.insert_arrow(people([key]))
+            for stream, mirror in mirrors.items():
+                while not isinstance(mirror.apply(next(stream)), Upserted) or len(mirror.rows()) <= key:
+                    pass
+                assert [row[0] for row in mirror.rows()] == list(range(key + 1))
+            owner._membership.local.log.writer.poison(errno.EIO)
 
 
 # -- the socket --------------------------------------------------------------------------------------------------------
