@@ -38,6 +38,7 @@ from sim.cluster.processes import INVARIANT_STATUS
 from sim.cluster.world import note
 
 _recorded: weakref.WeakKeyDictionary[Member, ReplicaState] = weakref.WeakKeyDictionary()
+_needs: weakref.WeakKeyDictionary[KeptLog, tuple[int, int]] = weakref.WeakKeyDictionary()
 _segments: weakref.WeakKeyDictionary[KeptLog, Any] = weakref.WeakKeyDictionary()
 
 
@@ -138,6 +139,10 @@ def _check_peers_anchor(_: None, kept: KeptLog) -> None:
     if (anchor := kept._anchors.get(PEERS_OWNER)) is not None:
         held = [facts for facts in earlier if (facts.last_index or 0) >= anchor.index]
         assert len(held) <= kept.segments_max + 1, "too many segments are kept for peers"
+    # The event loop may have changed the index during the call, so it counts only if it is the same twice.
+    before, _needs[kept] = _needs.get(kept), (kept.peers_need, kept.rows.applied_index)
+    if before == _needs[kept] and before[0] < before[1]:
+        assert anchor is not None, "log GC ignores a lagging peer"
 
 
 def _record_failure(_: None, __: ManagedReplica, error: BaseException) -> None:

@@ -49,6 +49,13 @@ class _TimedTable:
         self._written.add(days[-1])
         change_policy(user.client, self.name, paused="false")
 
+    def add_unbounded_range(self, user: User) -> None:
+        """It has no lower bound, and never expires."""
+        alterer = user.client.new_table_alterer(user.client.table(self.name))
+        alterer.add_range_partition(None, {"at": 0})
+        alterer.alter().upsert({"at": -DAY_MICROS, "day": -1})
+        self._written.add(-1)
+
     def _covered_days(self, user: User) -> set[int]:
         days = set(range_days(user.client, self.name))
         return days.union(self._own_days) if self._own_days.start in days else days
@@ -80,7 +87,7 @@ class _TimedTable:
             with contextlib.suppress(KuduNotFound):     # The range may be dropped during the lookup.
                 if table.get(day * DAY_MICROS) is not None:
                     continue
-            if day >= (EPOCH_S + now() + self._start_error_s) // DAY_S - self._keep:
+            if day < 0 or day >= (EPOCH_S + now() + self._start_error_s) // DAY_S - self._keep:
                 raise Violation(f"a range policy drops rows early\n{self.name} lacks {day} on day {today()}")
             expired.add(day)
         self._written -= expired
@@ -107,7 +114,7 @@ class _TimedTable:
                        - self._covered_days(user), healing_time_s(run))
         change_policy(client, self.name, confirmed_time=utc_text(time.time()))
         run.eventually("a range policy keeps an expired range", lambda: any(
-            (self._own_days[-1] if day in self._own_days else day) < today() - self._keep
+            0 < (self._own_days[-1] if day in self._own_days else day) < today() - self._keep
             for day in range_days(client, self.name)), healing_time_s(run))
         self.check_rows(user)
         client.delete_table(self.name)      # Otherwise later checks would see its tablets come and go.
@@ -130,6 +137,8 @@ def expire_ranges(run: Run, rng: random.Random) -> None:
         table.create(user)
         if rng.random() < 0.4:
             table.add_long_range(user)
+        if rng.random() < 0.3:
+            table.add_unbounded_range(user)
         for _ in range(rng.randint(2, 5)):
             table.write(user)
             with rng.choice((table.paused, table.soft_deleted, _server_down, *[contextlib.nullcontext] * 2))(user):
