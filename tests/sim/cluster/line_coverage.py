@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import tempfile
+import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from importlib.util import find_spec
@@ -37,11 +38,13 @@ class Tracer:
 
     def __init__(self) -> None:
         self._coverage = _new_coverage()
+        self._saving = threading.Lock()
         self._coverage.start()
 
     def save(self, directory: Path) -> None:
-        data = self._coverage.get_data()
-        arcs = {file: data.arcs(file) for file in data.measured_files()}
+        with self._saving:      # A process may be killed while it exits.
+            data = self._coverage.get_data()
+            arcs = {file: data.arcs(file) for file in data.measured_files()}
         with contextlib.suppress(OSError):      # the process may be exiting because it has no descriptor left
             (directory / f"{os.getpid()}{_SUFFIX}").write_text(json.dumps(arcs))
 

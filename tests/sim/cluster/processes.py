@@ -49,7 +49,7 @@ class _Mailbox:
             self._put(self._request, (function, arguments))
             has_failed, result = self._take(self._response)
         if has_failed:
-            raise RuntimeError(f"{function.__name__}() failed in another process:\n{result}")
+            raise RuntimeError(f"{function} failed in another process:\n{result}")
         return result
 
     def close(self) -> None:
