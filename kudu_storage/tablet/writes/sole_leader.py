@@ -629,7 +629,8 @@ class SoleLeader:
         """
         self.rows.require_own()
         with uninterrupted, self._order:
-            if timestamp < 0 or not self._clock.settle(timestamp):
+            # A scan of the latest rows resumes just above the last operation, which may be ahead of the wall clock.
+            if timestamp < 0 or not (self._clock.settle(timestamp) or timestamp == self.rows.applied_timestamp + 1):
                 raise InvalidArgument(f"snapshot timestamp {timestamp} is in the future",
                                       advice="now(), or an earlier timestamp")
             below = [operation for operation in self._in_flight if operation.timestamp < timestamp]

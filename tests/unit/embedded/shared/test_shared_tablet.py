@@ -19,6 +19,7 @@ from support.waiting import WAIT_S, wait_until
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.changes import Checkpoint, Upserted
+from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.embedded.shared import election, tablet_service
 from kudu_storage.embedded.shared.guest_transaction import GuestStaging
 from kudu_storage.errors import (
@@ -338,6 +339,17 @@ def test_a_failed_tablet_is_reopened_by_the_next_call(owner, guest):
         owner._membership.local.log.writer.poison(errno.EIO)
         tablet.insert_arrow(people([key]))
         assert guest.count() == owner.count() == key + 1
+
+
+def test_a_scan_outlives_an_owner_whose_timestamps_are_ahead_of_the_clock(owner, guest, monkeypatch):
+    """They are so after a crash."""
+    monkeypatch.setattr("kudu_storage.embedded.shared.tablet_service._PART_BYTES", 1)
+    owner._own._leader._clock.observe(owner.now() + from_micros(3600 * 10**6))
+    owner.insert_arrow(people(range(20)))
+    rows = iter(guest.scanner().set_batch_rows(4))
+    first = next(rows)
+    owner.close()
+    assert [row[0] for row in (first, *rows)] == list(range(20))
 
 
 def test_change_streams_outlive_a_failed_tablet(owner, guest):
