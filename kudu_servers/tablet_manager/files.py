@@ -221,7 +221,7 @@ class ReplicaFiles:
 
     def _delete_blocks(self, tablet_id: str, superblock: pb.TabletSuperBlockPB) -> bool:
         """Delete the orphaned blocks, and return whether there were any and all are gone. A failed directory must not
-        prevent the replica from being replaced."""
+        prevent the replica from being replaced. What stays there of a deleted tablet is left to `fs check --repair`."""
         try:
             self._blocks.delete_blocks(block.id for block in superblock.orphaned_blocks)
         except KuduStorageError as error:

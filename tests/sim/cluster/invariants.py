@@ -24,6 +24,7 @@ from consensus.raft.state import State
 from kudu_servers.master.leader.catalog import Tablet
 from kudu_servers.master.leader.replica_tasks import ReplicaTasks
 from kudu_servers.master.rules.replication import Health
+from kudu_servers.tablet_manager.files import ReplicaFiles
 from kudu_servers.tablet_manager.replica import ManagedReplica
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_storage.common.shortages import is_shortage
@@ -83,6 +84,7 @@ def install() -> None:
     after(KeptLog, "move_anchors", _check_peers_anchor)
     after(ManagedReplica, "fail", _record_failure)
     after(KeptLog, "collect_log", _record_collected)
+    after(ReplicaFiles, "_delete_blocks", _record_undeleted)
     after(ReplicaTasks, "_next_change", _check_config_change)
     after(ReplicaTasks, "create", _check_new_tablet)
 
@@ -155,6 +157,12 @@ def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
     if freed_bytes and kept.log._archive is not None:
         uuid, name = next(iter(_recorded)).name, segment_name(kept.log.segments()[0].sequence - 1)
         journal.append("collected", (uuid, os.path.basename(kept.log.path), name))
+
+
+def _record_undeleted(are_gone: bool, files: ReplicaFiles, _: str, superblock: Any) -> None:
+    """The blocks of a deleted replica in a failed directory are left to `fs check --repair`."""
+    if not are_gone and any(directory.failure for directory in files._blocks.directories.all):
+        journal.append("undeleted", [block.id for block in superblock.orphaned_blocks])
 
 
 def _machine(tasks: ReplicaTasks, uuid: bytes) -> str | bytes:

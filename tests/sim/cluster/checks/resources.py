@@ -21,6 +21,7 @@ from kudu_storage.local_replica.replicated.log_retention import SCHEMA_OWNER
 from kudu_storage.protos import pb
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
 from kudu_storage.wal.reader import open_segment
+from sim.cluster import journal
 from sim.cluster.admin import flag_of, healing_time_s
 from sim.cluster.checks.healing import cluster_heals, healed_census
 from sim.cluster.cluster import Server
@@ -88,13 +89,7 @@ def _history_age_s(server: Any, tablet: Any) -> int:
 @check(order=510)
 def disk_space_is_returned(run: Run) -> None:
     tablet_ids = list(healed_census(run).tablets)
-    _eventually_none(run, lambda server: _probe_all(server, _wasted_space, tablet_ids, _spared_count(run, server)))
-
-
-def _spared_count(run: Run, server: Server) -> int:
-    """A server that starts without replicas may have a wrong metadata directory. It keeps its blocks, and warns."""
-    found = re.findall(rf" {server.host.name} .*(?:references (\d+) orphaned block|listens on)", run.timeline())
-    return int(found[-2] or 0) if len(found) > 1 else 0
+    _eventually_none(run, lambda server: _probe_all(server, _wasted_space, tablet_ids))
 
 
 def _probe_all(server: Server, function: Any, *arguments: object) -> list[str]:
@@ -102,7 +97,7 @@ def _probe_all(server: Server, function: Any, *arguments: object) -> list[str]:
     return ["a server stays down\nit does not run"] if found is None else found
 
 
-def _wasted_space(server: Any, tablet_ids: list[str], spared_count: int) -> list[str]:
+def _wasted_space(server: Any, tablet_ids: list[str]) -> list[str]:
     tablets, base = server.manager.tablets(), server._base
     found = [f"{problem} in tablet {tablet.tablet_id}" for tablet in tablets if tablet.tablet_id in tablet_ids
              for problem in _wasted_in_tablet(server, tablet)]
@@ -112,7 +107,8 @@ def _wasted_space(server: Any, tablet_ids: list[str], spared_count: int) -> list
         found.append(f"temporary files are kept\n{temporaries}")
     blocks = base.tenant.blocks.live_blocks()
     needed = {reference.block_id for tablet in tablets for reference in live_references(tablet.superblock)}
-    if len(orphans := blocks.keys() - needed) > spared_count:
+    given_up = {block_id for ids in journal.records("undeleted") for block_id in ids}
+    if orphans := blocks.keys() - needed - given_up:
         found.append(f"blocks that no replica needs are kept\n{sorted(orphans)}")
     containers = getattr(base.tenant.blocks, "_containers", {}).values()        # the file block manager has none
     used_bytes = sum(_written_bytes(container.data_path, container.next_offset) for container in containers)
