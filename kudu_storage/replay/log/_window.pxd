@@ -47,6 +47,7 @@ cdef class PendingWindow:
     cdef int64_t ready_end
     cdef int64_t next_index
     cdef int64_t highest_buffered       # highest index with a COMMIT among those pending
+    cdef int64_t highest_orphan         # of the COMMITs whose operations are older than this log
     cdef int64_t replaced               # operations that others took the place of
     cdef size_t copied_bytes
     cdef size_t bytes_max
@@ -62,6 +63,7 @@ cdef class PendingWindow:
     cdef int restore(self, PendingOp* op, BatchChunk chunk) except -1
     cdef int _grow(self) noexcept nogil
     cdef int _own(self, Slice* slice) noexcept nogil
+    cdef void _void(self, int64_t first) noexcept nogil
     cdef void _release(self, PendingOp* op) noexcept nogil
 
 

@@ -40,15 +40,14 @@ cdef class PendingWindow:
     cdef int add(self, const LogEntry* entry, int32_t segment, int64_t file_offset, int32_t ordinal) noexcept nogil:
         cdef int verdict
         cdef PendingOp* op
-        cdef int64_t index
+        if self.highest_orphan < entry.index < self.first_index and not self.highest_buffered:      # rules.D3
+            self._void(self.first_index)
+            self.first_index = -1
         if self.first_index < 0:
             self.first_index = self.first_pending = self.ready_end = self.next_index = entry.index
         verdict = judge_replicate(entry.index, self.ready_end, self.next_index, self.highest_buffered)
         if verdict == REPLICATE_REPLACE:
-            for index in range(entry.index, self.next_index):
-                self._release(slot_of(self, index))
-            self.replaced += self.next_index - entry.index
-            self.next_index = entry.index
+            self._void(entry.index)
         elif verdict != REPLICATE_APPEND:
             return verdict
         if self.next_index - self.first_pending > <int64_t> self.mask and self._grow() < 0:
@@ -66,10 +65,18 @@ cdef class PendingWindow:
         self.next_index = entry.index + 1
         return verdict
 
+    cdef void _void(self, int64_t first) noexcept nogil:
+        cdef int64_t index
+        for index in range(first, self.next_index):
+            self._release(slot_of(self, index))
+        self.replaced += self.next_index - first
+        self.next_index = first
+
     cdef CommitVerdict commit(self, const LogEntry* entry) noexcept nogil:
         cdef CommitVerdict verdict
         cdef PendingOp* op = NULL
-        if self.first_index < 0:
+        if self.first_index < 0 or entry.index < self.first_index:
+            self.highest_orphan = max(self.highest_orphan, entry.index)
             return COMMIT_ORPHAN
         if self.ready_end <= entry.index < self.next_index:
             op = slot_of(self, entry.index)

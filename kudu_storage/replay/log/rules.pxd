@@ -4,6 +4,8 @@ Source: Kudu's tablet/tablet_bootstrap.cc (what bootstrap does with a REPLICATE 
 
 D1  Operations are applied in index order, each at most once.
 D2  A REPLICATE at an index that is pending voids every pending operation at or above that index.
+D3  After log GC, a log can begin in the middle of operations that were replaced. It then begins anew at the lower
+    index of their replacement, unless that index or a later one has had a COMMIT.
 """
 from libc.stdint cimport int64_t
 

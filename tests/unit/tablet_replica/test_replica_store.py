@@ -6,6 +6,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from support.commands import succeeds
 from support.tablet.store_follower import SECOND, Follower
 from support.tablet.write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
 
@@ -235,17 +236,26 @@ def test_a_restart_after_log_gc_of_a_schema_change_keeps_the_retained_segments(f
     assert [row[2] for row in follower.rows()] == list(range(10))
 
 
-def test_log_gc_deletes_replaced_operations_whose_indexes_the_retained_segment_has_again(follower):
+@pytest.mark.parametrize("begins_with_replaced", [False, True])
+def test_log_gc_deletes_replaced_operations_whose_indexes_the_retained_segment_has(follower, begins_with_replaced):
     for key in range(3):
         follower.append(inserts((key, "x" * 20_000)))
-    for key in range(4):
-        follower.append(inserts((key, "new")), replaces=None if key else 1)
+    follower.apply(1)
+    if begins_with_replaced:
+        follower.append(inserts((3, "old")))
+    for key in range(1, 5):
+        follower.append(inserts((key, "new")), replaces=2 if key == 1 else None)
     follower.apply()
     follower.store.maintenance.flush_memory()
     assert follower.store.kept.collect_log() > 0
     assert len(follower.store.log.segments()) == 1
+    follower.append(inserts((5, "new")))
+    follower.apply()
     follower.open()
-    assert follower.rows() == [(key, "new") for key in range(4)]
+    assert follower.rows()[1:] == [(key, "new") for key in range(1, 6)]
+    assert [(entry.term, entry.index) for entry in follower.store.log.read()] == [(2, index) for index in range(2, 7)]
+    succeeds("replay", str(follower.roots.wal_root))
+    succeeds("wal", "verify", follower.store.log.path)
 
 
 @pytest.mark.parametrize(("anchored", "plan_count"), [(1, 1), (3, 1), (3, 2)])
