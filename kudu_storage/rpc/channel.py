@@ -50,6 +50,7 @@ class Channel:
         self._replacement: ClientConnection | None = None       # being opened while `_connection` is silent (H3)
         self._silent_since = 0.0        # when `_connection` had last received bytes as the replacement was begun
         self._watches: dict[ClientConnection, SilenceWatch] = {}    # `_connection` if open, and those it has replaced
+        self._unended: dict[ClientConnection, None] = {}        # also retired ones, whose sockets may linger
         self._dialer = Dialer(self._loop, host, port)
         self._closed = False
         self._failures = 0
@@ -78,10 +79,8 @@ class Channel:
         self._closed = True
         if self._replacement is not None:
             await self._replacement.close()
-        for replaced in [connection for connection in self._watches if connection is not self._connection]:
-            await replaced.close(grace_s)
-        if self._connection is not None:
-            await self._connection.close(grace_s)
+        for connection in list(self._unended):
+            await connection.close(grace_s)
 
     def _usable(self) -> ClientConnection:
         connection = self._connection
@@ -100,6 +99,7 @@ class Channel:
         connection = ClientConnection(self.options, loop=self._loop)
         connection.on_open, connection.on_end = self._opened, self._ended
         connection.open(self.host, self.port, self._dialer)
+        self._unended[connection] = None
         return connection
 
     def _has_news_for(self, connection: ClientConnection) -> bool:
@@ -117,6 +117,7 @@ class Channel:
             self._watches[connection] = SilenceWatch(self._loop, connection, partial(self._start_replacing, connection))
 
     def _ended(self, connection: ClientConnection) -> None:
+        self._forget(connection)
         if (watch := self._watches.pop(connection, None)) is not None:
             watch.stop()
         if not connection.was_open:
@@ -129,6 +130,9 @@ class Channel:
             self._finish_replacing(connection, has_responded=_is_rejection(connection.error))
         if self.on_end is not None:
             self.on_end(connection)
+
+    def _forget(self, connection: ClientConnection) -> None:
+        self._unended.pop(connection, None)
 
     # -- replacing a silent connection (H3) ----------------------------------------------------------------------------
     def _start_replacing(self, silent: ClientConnection) -> None:
@@ -159,7 +163,7 @@ class Channel:
     def _abandon_replacement(self) -> None:
         replacement, self._replacement = self._replacement, None
         if replacement is not None:
-            replacement.on_open = replacement.on_end = None
+            replacement.on_open, replacement.on_end = None, self._forget
             replacement.abort()
 
 
