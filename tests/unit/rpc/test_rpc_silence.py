@@ -253,6 +253,18 @@ def test_a_connection_that_recovers_while_its_replacement_is_being_opened_is_kep
     run(main())
 
 
+def test_closing_a_channel_ends_a_connection_that_it_does_not_use(dns: Dns) -> None:
+    async def main() -> None:
+        async with relay_at() as relay, channel_to(relay.port) as channel:
+            await echo(channel)
+            relay.hold(new_too=True)
+            unneeded = channel._open()      # like a replacement that has come too late
+            await channel.close()
+            assert unneeded.state.name == "CLOSED"
+
+    run(main())
+
+
 @pytest.mark.real_time
 def test_a_call_survives_the_replacement_of_a_connection_that_recovers(dns: Dns) -> None:
     async def main() -> None:
