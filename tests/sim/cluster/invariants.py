@@ -11,6 +11,7 @@ import functools
 import inspect
 import os
 import socket
+import sys
 import traceback
 import weakref
 from collections.abc import Callable, Iterator
@@ -24,7 +25,7 @@ from consensus.raft.state import State
 from kudu_servers.master.leader.catalog import Tablet
 from kudu_servers.master.leader.replica_tasks import ReplicaTasks
 from kudu_servers.master.rules.replication import Health
-from kudu_servers.tablet_manager.files import ReplicaFiles
+from kudu_servers.tablet_manager import files
 from kudu_servers.tablet_manager.replica import ManagedReplica
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_storage.common.shortages import is_shortage
@@ -84,7 +85,8 @@ def install() -> None:
     after(KeptLog, "move_anchors", _check_peers_anchor)
     after(ManagedReplica, "fail", _record_failure)
     after(KeptLog, "collect_log", _record_collected)
-    after(ReplicaFiles, "_delete_blocks", _record_undeleted)
+    files.remove_log = functools.partial(_remove_log, files.remove_log)
+    after(files.ReplicaFiles, "_delete_blocks", _record_undeleted)
     after(ReplicaTasks, "_next_change", _check_config_change)
     after(ReplicaTasks, "create", _check_new_tablet)
 
@@ -159,9 +161,16 @@ def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
         journal.append("collected", (uuid, os.path.basename(kept.log.path), name))
 
 
-def _record_undeleted(are_gone: bool, files: ReplicaFiles, _: str, superblock: Any) -> None:
+def _remove_log(remove_log: Callable[..., None], path: str, disk: object) -> None:
+    """On a full disk, a replica that is to be deleted gives up its log before its superblock says so."""
+    if isinstance(sys.exception(), OSError):
+        journal.append("sacrificed", path)
+    remove_log(path, disk)
+
+
+def _record_undeleted(are_gone: bool, owner: files.ReplicaFiles, _: str, superblock: Any) -> None:
     """The blocks of a deleted replica in a failed directory are left to `fs check --repair`."""
-    if not are_gone and any(directory.failure for directory in files._blocks.directories.all):
+    if not are_gone and any(directory.failure for directory in owner._blocks.directories.all):
         journal.append("undeleted", [block.id for block in superblock.orphaned_blocks])
 
 
