@@ -141,7 +141,8 @@ def _check_peers_anchor(_: None, kept: KeptLog) -> None:
     """--log_max_segments_to_retain. Segments may have been added since the anchor was moved, but not before that."""
     earlier, _segments[kept] = _segments.get(kept, ()), kept.log.segments()
     if (anchor := kept._anchors.get(PEERS_OWNER)) is not None:
-        held = [facts for facts in earlier if (facts.last_index or 0) >= anchor.index]
+        held = [facts for facts in earlier
+                if (facts.last_index or 0) >= anchor.index and facts.sequence >= _segments[kept][0].sequence]
         assert len(held) <= kept.segments_max + 1, "too many segments are kept for peers"
     # The event loop may have changed the index during the call, so it counts only if it is the same twice.
     before, _needs[kept] = _needs.get(kept), (kept.peers_need, kept.rows.applied_index)
