@@ -61,7 +61,8 @@ def has_forgotten_replicas(census: Census) -> bool:
 def _leftovers(run: Run, census: Census) -> Iterator[str]:
     # A master never deletes a replica of a tablet that it has forgotten.
     may_forget = flag_of(run, "master", "enable_metadata_cleanup_for_deleted_tables_and_tablets") and \
-        now() > flag_of(run, "master", "metadata_for_deleted_table_and_tablet_reserved_secs")
+        now() + run.world.clock_error_s_max > \
+        flag_of(run, "master", "metadata_for_deleted_table_and_tablet_reserved_secs")
     for server, state in census.states.items():
         for tablet_id, replica in state.replicas.items():
             tablet = census.tablets.get(tablet_id)
