@@ -5,7 +5,9 @@ import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.admin.single_server import CONSENSUS
+from sim.cluster import journal
 from sim.cluster.admin import call_server, command, error_of, holding_redundancy, insist
+from sim.cluster.model.raft_history import ReplicaState
 from sim.cluster.probes import get_page
 from sim.cluster.registry import fault
 from sim.cluster.replication import CatalogTablet, Census
@@ -29,6 +31,13 @@ def pick_tablet(run: Run, rng: random.Random) -> tuple[str, CatalogTablet, list[
                                        if server.kind == "tserver" and uuid not in tablet.members]
         if not run.wait(10 * run.plan.settings.heartbeat_s):
             return None
+
+
+def may_lose_voter(run: Run, tablet_id: str, tablet: CatalogTablet) -> bool:
+    """A member without files cannot vote. If a majority needs it, only an unsafe config change helps, as in Kudu."""
+    states = map(ReplicaState._make, journal.records("replica"))
+    created = {state.uuid for state in states if state.tablet_id == tablet_id}
+    return not run.plan.settings.loses_data and created.issuperset(tablet.members)
 
 
 @fault()
@@ -57,7 +66,7 @@ def add_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def remove_replica(run: Run, rng: random.Random) -> None:
     """The master replaces it. Until then the tablet cannot afford to lose a disk."""
-    if not run.plan.settings.loses_data and (picked := pick_tablet(run, rng)):
+    if (picked := pick_tablet(run, rng)) and may_lose_voter(run, *picked[:2]):
         tablet_id, tablet, _ = picked
         command(run, *_CHANGE, "remove_replica", "MASTERS", tablet_id, rng.choice(tablet.members))
 
@@ -65,7 +74,7 @@ def remove_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def demote_replica(run: Run, rng: random.Random) -> None:
     """The operator promotes it again, unless the master has replaced it meanwhile."""
-    if run.plan.settings.loses_data or not (picked := pick_tablet(run, rng)):
+    if not (picked := pick_tablet(run, rng)) or not may_lose_voter(run, *picked[:2]):
         return
     tablet_id, tablet, _ = picked
     uuid = rng.choice(tablet.members)

@@ -7,7 +7,7 @@ from sim.cluster.admin import command
 from sim.cluster.cluster import Server
 from sim.cluster.faults.choices import log_uniform, outage_s
 from sim.cluster.faults.network import separate
-from sim.cluster.faults.operators_replicas import pick_tablet
+from sim.cluster.faults.operators_replicas import may_lose_voter, pick_tablet
 from sim.cluster.faults.outages import fill_logs
 from sim.cluster.faults.processes import crash, paused, start, start_later
 from sim.cluster.faults.resources import failing, short_of_descriptors, short_of_space
@@ -63,7 +63,7 @@ def _interrupt_copy(run: Run, rng: random.Random) -> None:
     (tablet_id, tablet, others), servers = picked, Census(run.cluster).servers
     follower = rng.choice([uuid for uuid in tablet.members if uuid != tablet.leader] or tablet.members)
     target = rng.choice(others or [follower])
-    if not {target, tablet.leader} <= servers.keys() or (not others and run.plan.settings.loses_data):
+    if not {target, tablet.leader} <= servers.keys() or not (others or may_lose_voter(run, tablet_id, tablet)):
         return
     change = ("move_replica", "MASTERS", tablet_id, follower, target, "--move_copy_timeout_sec=1") if others \
         else ("remove_replica", "MASTERS", tablet_id, follower)
