@@ -47,7 +47,7 @@ class _TimedTable:
         alterer.alter()
         user.client.table(self.name).upsert({"at": days[-1] * DAY_MICROS, "day": days[-1]})
         self._written.add(days[-1])
-        change_policy(user.client, self.name, paused="false")
+        self._resume(user)
 
     def add_unbounded_range(self, user: User) -> None:
         """It has no lower bound, and never expires."""
@@ -55,6 +55,10 @@ class _TimedTable:
         alterer.add_range_partition(None, {"at": 0})
         alterer.alter().upsert({"at": -DAY_MICROS, "day": -1})
         self._written.add(-1)
+
+    def _resume(self, user: User) -> None:
+        """A master may demand `keep` again for a policy that was set while its clock was wrong."""
+        change_policy(user.client, self.name, paused="false", **{"keep": self._keep} if self._start_error_s else {})
 
     def _covered_days(self, user: User) -> set[int]:
         days = set(range_days(user.client, self.name))
@@ -79,7 +83,7 @@ class _TimedTable:
         change_policy(user.client, self.name, paused="true")
         with self._unchanged(user, "paused"):
             yield
-        change_policy(user.client, self.name, paused="false")
+        self._resume(user)
 
     def check_rows(self, user: User) -> None:
         table, expired = user.client.table(self.name), set()
@@ -109,7 +113,7 @@ class _TimedTable:
         if self.name in client.list_soft_deleted_tables():
             client.recall_table(client.table(self.name).id)
         if client.table(self.name).info.extra_configs.get("kudu_storage.ranges.paused") == "true":
-            change_policy(client, self.name, paused="false")
+            self._resume(user)
         run.eventually("a range policy adds no range", lambda: set(range(today(), today() + self._ahead + 1))
                        - self._covered_days(user), healing_time_s(run))
         change_policy(client, self.name, confirmed_time=utc_text(time.time()))
