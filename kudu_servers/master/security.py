@@ -6,6 +6,8 @@
  M3  A token is issued only over a confidential connection. A caller that authenticated with a token or a JWT gets
      neither a token nor a certificate, since either would outlive what it presented.
  M4  A master without keys of its own does none of this until a caller needs it (keyring.K2).
+ M5  Callers wait for the renewal of an expired CA. A client keeps the CA that came with its token, and would trust no
+     server.
 Runs on the event loop; an executor generates and loads private keys.
 """
 from __future__ import annotations
@@ -167,6 +169,8 @@ class ClusterKeys:
         return {number: key.expires for number, key in self._keys.items()}
 
     def _signer(self) -> SigningKey | None:
+        if self._authority is not None and self._authority.has_expired(time.time()):        # M5
+            return None
         number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
         return None if number is None else self._keys[number]
 
