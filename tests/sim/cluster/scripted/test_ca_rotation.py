@@ -99,7 +99,7 @@ def test_a_master_that_is_about_to_renew_its_expired_ca_hands_out_only_the_new_o
     """Its token signing key is still valid, so nothing else makes the client wait."""
     cluster = SimulatedCluster(1, flags=TLS, master_flags={"ipki_ca_cert_expiration_seconds": 200}).start()
     master = cluster.leader()
-    master.host.disks[0].set_sync_time(0.3)
-    master.machines.world.skip_time(300)
+    for host in master.machines.world.hosts:
+        host.set_clock_error(300)
     [der] = asyncio.run(ask(master))[0].ca_cert_der
     assert validity_of(der).expires_at > time.time()
