@@ -5,9 +5,7 @@ import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.admin.single_server import CONSENSUS
-from sim.cluster import journal
 from sim.cluster.admin import call_server, command, error_of, holding_redundancy, insist
-from sim.cluster.model.raft_history import ReplicaState
 from sim.cluster.probes import get_page
 from sim.cluster.registry import fault
 from sim.cluster.replication import CatalogTablet, Census
@@ -33,11 +31,9 @@ def pick_tablet(run: Run, rng: random.Random) -> tuple[str, CatalogTablet, list[
             return None
 
 
-def may_lose_voter(run: Run, tablet_id: str, tablet: CatalogTablet) -> bool:
-    """A member without files cannot vote. If a majority needs it, only an unsafe config change helps, as in Kudu."""
-    states = map(ReplicaState._make, journal.records("replica"))
-    created = {state.uuid for state in states if state.tablet_id == tablet_id}
-    return not run.plan.settings.loses_data and created.issuperset(tablet.members)
+def may_lose_voter(run: Run, tablet_id: str) -> bool:
+    """As in Kudu, a tablet needs a repair by hand if its majority needs a member without files or behind log GC."""
+    return not run.plan.settings.loses_data and not Census(run.cluster).problem_of(tablet_id)
 
 
 @fault()
@@ -66,7 +62,7 @@ def add_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def remove_replica(run: Run, rng: random.Random) -> None:
     """The master replaces it. Until then the tablet cannot afford to lose a disk."""
-    if (picked := pick_tablet(run, rng)) and may_lose_voter(run, *picked[:2]):
+    if (picked := pick_tablet(run, rng)) and may_lose_voter(run, picked[0]):
         tablet_id, tablet, _ = picked
         command(run, *_CHANGE, "remove_replica", "MASTERS", tablet_id, rng.choice(tablet.members))
 
@@ -74,7 +70,7 @@ def remove_replica(run: Run, rng: random.Random) -> None:
 @fault(0.5)
 def demote_replica(run: Run, rng: random.Random) -> None:
     """The operator promotes it again, unless the master has replaced it meanwhile."""
-    if not (picked := pick_tablet(run, rng)) or not may_lose_voter(run, *picked[:2]):
+    if not (picked := pick_tablet(run, rng)) or not may_lose_voter(run, picked[0]):
         return
     tablet_id, tablet, _ = picked
     uuid = rng.choice(tablet.members)

@@ -63,7 +63,7 @@ def _interrupt_copy(run: Run, rng: random.Random) -> None:
     (tablet_id, tablet, others), servers = picked, Census(run.cluster).servers
     follower = rng.choice([uuid for uuid in tablet.members if uuid != tablet.leader] or tablet.members)
     target = rng.choice(others or [follower])
-    if not {target, tablet.leader} <= servers.keys() or not (others or may_lose_voter(run, tablet_id, tablet)):
+    if not {target, tablet.leader} <= servers.keys() or not (others or may_lose_voter(run, tablet_id)):
         return
     change = ("move_replica", "MASTERS", tablet_id, follower, target, "--move_copy_timeout_sec=1") if others \
         else ("remove_replica", "MASTERS", tablet_id, follower)
