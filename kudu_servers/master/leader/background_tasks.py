@@ -94,7 +94,8 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.Repor
 def _has_only_sizes(server: TServer, tablet: Tablet, report: pb.ReportedTabletPB) -> bool:
     """Whether the report repeats the leader's last healthy one except for sizes, as most reports do."""
     return server.uuid == tablet.known.leader and not tablet.failed and not report.HasField("error") and \
-        tablet.last_healthy_report == (tablet.table.entry.version, report.consensus_state.SerializePartialToString())
+        report.HasField("consensus_state") and \
+        tablet.last_healthy_report == (tablet.table.entry.version, report.consensus_state.SerializeToString())
 
 
 def _accepted_state(leader: Leader, server: TServer, tablet: Tablet, report: pb.ReportedTabletPB) -> Known | None:

@@ -207,6 +207,18 @@ async def test_tablet_servers_register_reregister_and_unregister(tmp_path: Path)
 
 
 @in_loop
+async def test_a_leader_that_has_restarted_may_report_no_consensus_state(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        (server,) = (await stage.simulated(1)).values()
+        await stage.caller(master).create("t", replicas=1)
+        (tablet,) = master.leader.catalog.by_name[b"t"].tablets
+        await until(lambda: server.replicas)
+        await server.beat()
+        assert not (await server.beat([{"tablet_id": tablet.id, "state": "BOOTSTRAPPING"}])).HasField("error")
+
+
+@in_loop
 async def test_corrupt_requests_get_a_response_and_leave_a_loadable_catalog(tmp_path: Path) -> None:
     luck, bounds = random.Random(5), rows((LOWER, {"a": 1, "b": b"x"}), (UPPER, {"a": 5}))
     table, schema = {"table_name": "t"}, {"columns": COLUMNS}
