@@ -14,6 +14,7 @@ from sim.cluster.world import now
 
 # Skipped time brings the CA's end near, and the simulation has privileges without Kerberos. ksck looks at neither.
 _TRUE_WARNING = re.compile("the cluster's CA|Clients can claim any user name")
+_COPIED_BYTES_MAX = 16 << 20        # Throttled tablet copies that are still downloading get the time for this much.
 
 
 @check(order=5)
@@ -32,9 +33,14 @@ def cluster_heals(run: Run) -> None:
             kind, found = "a replica that is no member has failed or keeps its data", list(_leftovers(run, census))
         return found
 
-    kind = ""
+    kind, rate = "", flag_of(run, "tserver", "tablet_copy_throttler_bytes_per_sec")
     try:
-        run.eventually("", problems, healing_time_s(run))
+        try:
+            run.eventually("", problems, healing_time_s(run))
+        except Violation as violation:
+            if not (rate and re.search(r"Tablet Copy: \d+ of", str(violation))):
+                raise
+            run.eventually("", problems, _COPIED_BYTES_MAX / rate)
     except Violation as violation:
         raise Violation(f"{kind}{violation}") from None
 
