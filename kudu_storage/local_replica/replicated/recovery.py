@@ -21,11 +21,11 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InternalError, MissingSegment, NoSpace
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata
-from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TabletFiles
+from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TEMPORARY_INFIX, TabletFiles
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.local_replica.lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
 from kudu_storage.local_replica.replicated.log_start import finish_collection
-from kudu_storage.local_replica.replicated.results_file import read_results, remove_unfinished
+from kudu_storage.local_replica.replicated.results_file import read_results
 from kudu_storage.protos import pb
 from kudu_storage.replay.recovered_rows import PendingOperation, no_rows, recover_rows
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed
@@ -89,7 +89,7 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
                     blocks: BlockManager, cache: BlockCache, *, history_seconds: int, limits: RowLimits,
                     clock: Callable[[], int]) -> RecoveredReplica:
     """Replay the log into the replica's rows. Raises CorruptionError, Unsupported, DiskError, NoSuchBlock, NoSpace."""
-    remove_unfinished(log.path)
+    _remove_temporary_files(files)
     results = read_results(log.path)
     scan, result_scan = LogScan(), ResultScan(results)
 
@@ -123,6 +123,13 @@ def recover_replica(files: TabletFiles, superblock: Superblock, metadata: Tablet
             metadata.commit(SuperblockChange(auto_counter=rows.auto_counter))
     clean_time = recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0
     return RecoveredReplica(rows, scan, results, _alterations(result_scan, metadata), version, lost_until, clean_time)
+
+
+def _remove_temporary_files(files: TabletFiles) -> None:
+    """Delete what a crash has left while one of the hidden files beside the log was replaced."""
+    with contextlib.suppress(OSError):      # It only wastes space.
+        for path in files.wal_dir.glob(f".kudu-storage.*{TEMPORARY_INFIX}.*"):
+            path.unlink()
 
 
 def _with_request(operation: PendingOperation, log: Log) -> PendingOperation:

@@ -5,7 +5,6 @@ servers do not take it for a segment.
 """
 from __future__ import annotations
 
-import contextlib
 import errno
 import logging
 import os
@@ -15,7 +14,6 @@ from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import LimitExceeded, NotFound
 from kudu_storage.former_names import logger_name
-from kudu_storage.fs.files.layout import TEMPORARY_INFIX
 from kudu_storage.fs.files.pb_container import container_bytes, read_single
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import pb
@@ -35,14 +33,6 @@ def read_results(log_directory: str) -> WriteResults:
     for client in message.clients:
         results.remember(client.client_id, client.stale_below, client.heard, dict(client.responses))
     return results
-
-
-def remove_unfinished(log_directory: str) -> None:
-    """Delete what a crash during write_results() has left. Only the log's owner may call it."""
-    with contextlib.suppress(OSError):      # it only wastes space
-        for name in os.listdir(log_directory):
-            if name.startswith(FILE + TEMPORARY_INFIX):
-                os.unlink(os.path.join(log_directory, name))
 
 
 def results_bytes(results: WriteResults) -> bytes | None:

@@ -58,8 +58,9 @@ def test_a_schema_change_stays_in_the_log_although_the_newest_header_has_it(foll
     assert [row[2] for row in follower.rows()] == list(range(14))
 
 
-def test_opening_deletes_the_write_results_that_a_crash_left_unfinished(follower, tmp_path):
-    unfinished = tmp_path / follower.store.log.path / ".kudu-storage.write-results.kudutmp.c6ae5e4b"
+@pytest.mark.parametrize("name", ["write-results", "log-start"])
+def test_opening_deletes_the_files_that_a_crash_left_unfinished(follower, tmp_path, name):
+    unfinished = tmp_path / follower.store.log.path / f".kudu-storage.{name}.kudutmp.c6ae5e4b"
     unfinished.write_bytes(b"torn")
     follower.open()
     assert not unfinished.exists()
