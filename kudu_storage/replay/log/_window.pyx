@@ -40,7 +40,7 @@ cdef class PendingWindow:
     cdef int add(self, const LogEntry* entry, int32_t segment, int64_t file_offset, int32_t ordinal) noexcept nogil:
         cdef int verdict
         cdef PendingOp* op
-        if self.highest_orphan < entry.index < self.first_index and not self.highest_buffered:      # rules.D3
+        if self.highest_orphan < entry.index < self.first_index and not self.highest_buffered:    # log/rules.D3
             self._void(self.first_index)
             self.first_index = -1
         if self.first_index < 0:
