@@ -12,7 +12,7 @@ from typing import Final
 from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Row, paced
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.local_replica.replicated.log_retention import PEERS_OWNER, SCHEMA_OWNER
+from kudu_storage.local_replica.replicated.log_retention import PEERS_OWNER, REPLACED_OWNER, SCHEMA_OWNER
 from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER
 from kudu_storage.wal.anchors import AnchorInfo
@@ -22,6 +22,7 @@ from kudu_storage.wal.retention import SegmentFacts
 REASONS_MAX: Final = 20     # of a segment; each delta store may be one
 _STORE: Final = re.compile(r"(?:memrowset |store (\d+)/)(\d+)")
 _RELEASES: Final = {IN_FLIGHT_OWNER: "the next operation that is applied",
+                    REPLACED_OWNER: "a later segment, and a flush of all rows written before it",
                     SCHEMA_OWNER: "a flush of all rows written before the first segment with the new schema"}
 
 

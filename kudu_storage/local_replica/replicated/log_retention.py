@@ -8,6 +8,8 @@ K2  The last applied operation stays in the log with its COMMIT, because the nex
 K3  Operations that a peer lacks are retained, up to `segments_max` segments. Beyond that the peer needs a tablet copy.
 K4  A schema change is retained until the header of the first retained segment has its columns. Segments can begin
     between the change's append and its apply, and replay could not decode their writes without it.
+K5  Replaced operations are retained while a retained segment has their indexes. The log could otherwise begin among
+    them, and a server of release 0.4 or earlier could not bootstrap a copy of it.
 """
 from __future__ import annotations
 
@@ -30,7 +32,9 @@ from kudu_storage.wal.retention import GcPlan
 
 PEERS_OWNER: Final = "peers that lag"
 SCHEMA_OWNER: Final = "a schema change"
-_KINDS: Final[dict[str, AnchorKind]] = {PEERS_OWNER: "reader", SCHEMA_OWNER: "operation", IN_FLIGHT_OWNER: "operation"}
+REPLACED_OWNER: Final = "replaced operations"
+_KINDS: Final[dict[str, AnchorKind]] = {
+    PEERS_OWNER: "reader", SCHEMA_OWNER: "operation", REPLACED_OWNER: "operation", IN_FLIGHT_OWNER: "operation"}
 
 
 class KeptLog:
@@ -46,7 +50,7 @@ class KeptLog:
         self.segments_max = segments_max        # any thread may change it
         self._disk = disk
         self._lock = threading.RLock()              # guards the other fields; taken before rows.applying
-        self._alterations = list(alterations)
+        self._alterations = sorted(alterations)
         self._anchors: dict[str, Anchor] = {}
         self._versions: dict[int, int] = {}         # the schema version in each segment's header
 
@@ -88,7 +92,13 @@ class KeptLog:
                 self._anchor(owner, index)
             for owner in self._anchors.keys() - wanted.keys():
                 self._anchors.pop(owner).release()
-            self._keep_alterations()
+            first_index = self.log.first_index
+            self._alterations = [found for found in self._alterations if found[0] >= first_index]
+            # Each of these anchors retains an older segment, in which replay may not be able to begin either.
+            for _ in self.log.segments()[1:]:
+                if (needed := self._needed_for_replay(self.log.gc_plan())) is None:
+                    break
+                self._anchor(*needed)
 
     def _anchor(self, owner: str, index: int) -> None:
         index, held = max(index, self.log.first_index), self._anchors.get(owner)
@@ -101,24 +111,16 @@ class KeptLog:
         """The oldest log index that log GC keeps for lagging peers (K3)."""
         return max((facts.last_index or 0 for facts in self.log.segments()[:-self.segments_max]), default=0) + 1
 
-    def _keep_alterations(self) -> None:
-        """Anchor the schema changes that the oldest retained segment's header lacks (K4).
-
-        Each anchor retains an older segment, whose header may lack another change, so this repeats.
-        """
-        first_index = self.log.first_index
-        self._alterations = left = [found for found in self._alterations if found[0] >= first_index]
-        while left and (plan := self.log.gc_plan()).remove:
-            version = self._version_in(plan.keep[0].sequence)
-            lacking = [index for index, made in left if made > version]
-            if not lacking:
-                return
-            self._anchor(SCHEMA_OWNER, min(lacking))
-            left = [found for found in left if found[1] <= version]
-
-    def _loses_alteration(self, plan: GcPlan) -> bool:
-        return any(index < (plan.first_kept_index or 0) and made > self._version_in(plan.keep[0].sequence)
-                   for index, made in self._alterations)
+    def _needed_for_replay(self, plan: GcPlan) -> tuple[str, int] | None:
+        """Return the owner and index of an anchor that the plan lacks (K4, K5). It would retain more segments."""
+        if not plan.remove or (first_index := plan.first_kept_index) is None:
+            return None
+        if any((facts.last_index or 0) >= first_index for facts in self.log.segments()[:len(plan.remove)]):
+            return REPLACED_OWNER, first_index
+        for index, made in self._alterations:
+            if index < first_index and made > self._version_in(plan.keep[0].sequence):
+                return SCHEMA_OWNER, index
+        return None
 
     def _version_in(self, sequence: int) -> int:
         if sequence not in self._versions:
@@ -130,8 +132,8 @@ class KeptLog:
         with self._lock:
             self.move_anchors()
             plan = self.log.gc_plan()
-            # A tablet copy may release its anchor at any time. So K4 is checked for this plan, and GC goes no further.
-            if not plan.remove or self._loses_alteration(plan):
+            # A tablet copy may release its anchor at any time. So this plan is checked too, and GC goes no further.
+            if not plan.remove or self._needed_for_replay(plan):
                 return 0
             self.sync_log()
             write_results(self.log.path, results_bytes(self._results), self._disk)

@@ -12,6 +12,7 @@ from support.tablet.write_requests import SCHEMA, alter_request, inserts, reques
 
 from kudu_storage import Log
 from kudu_storage.local_replica.replicated import STALE, recovery
+from kudu_storage.local_replica.replicated.log_retention import REPLACED_OWNER
 from kudu_storage.protos import message_class
 from kudu_storage.replay import recovered_rows
 from kudu_storage.schema.row_codec import RowOp
@@ -237,8 +238,7 @@ def test_a_restart_after_log_gc_of_a_schema_change_keeps_the_retained_segments(f
     assert [row[2] for row in follower.rows()] == list(range(10))
 
 
-@pytest.mark.parametrize("begins_with_replaced", [False, True])
-def test_log_gc_deletes_replaced_operations_whose_indexes_the_retained_segment_has(follower, begins_with_replaced):
+def replace_across_segments(follower, begins_with_replaced):
     for key in range(3):
         follower.append(inserts((key, "x" * 20_000)))
     follower.apply(1)
@@ -248,7 +248,28 @@ def test_log_gc_deletes_replaced_operations_whose_indexes_the_retained_segment_h
         follower.append(inserts((key, "new")), replaces=2 if key == 1 else None)
     follower.apply()
     follower.store.maintenance.flush_memory()
-    assert follower.store.kept.collect_log() > 0
+
+
+@pytest.mark.parametrize("begins_with_replaced", [False, True])
+def test_log_gc_retains_replaced_operations_as_long_as_their_replacements(follower, begins_with_replaced):
+    replace_across_segments(follower, begins_with_replaced)
+    follower.store.kept.collect_log()
+    assert [facts.first_index for facts in follower.store.log.segments()] == [2, 3, 2]
+    assert not follower.store.log.gc_plan().remove      # Maintenance would otherwise repeat it without effect.
+    for key in (5, 6):
+        follower.append(inserts((key, "x" * 20_000)))
+    follower.apply()
+    follower.store.maintenance.flush_memory()
+    follower.store.kept.collect_log()
+    assert follower.store.log.first_index == 7
+
+
+@pytest.mark.parametrize("begins_with_replaced", [False, True])
+def test_a_log_is_replayed_although_it_has_lost_replaced_operations(follower, begins_with_replaced):
+    replace_across_segments(follower, begins_with_replaced)
+    follower.store.kept.move_anchors()
+    follower.store.kept._anchors.pop(REPLACED_OWNER).release()
+    follower.store.log.gc()
     assert len(follower.store.log.segments()) == 1
     follower.append(inserts((5, "new")))
     follower.apply()

@@ -17,7 +17,7 @@ from typing import Any
 from kudu_servers.master.server import Master
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX, segment_name
-from kudu_storage.local_replica.replicated.log_retention import SCHEMA_OWNER
+from kudu_storage.local_replica.replicated.log_retention import REPLACED_OWNER, SCHEMA_OWNER
 from kudu_storage.protos import pb
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
 from kudu_storage.wal.reader import open_segment
@@ -132,15 +132,20 @@ def _written_bytes(container: str, next_offset: int) -> int:
     return total
 
 
-def _segments_for_schema_changes(tablet: Any) -> int:
+def _segments_for_replay(tablet: Any) -> int:
     """The number of segments from the newest one whose header has all schema changes of earlier segments.
 
     A follower that catches up begins segments before it applies what precedes them, and replay cannot start in those.
+    Nor does the log begin between replaced operations and their replacements.
     """
     log = tablet.store.log
     changes = [(entry.index, pb.AlterSchemaRequestPB.FromString(bytes(entry)).schema_version)
                for entry in log.read() if entry.op_type == _ALTER_SCHEMA_OP]
-    for count, facts in enumerate(reversed(log.segments()), 1):
+    segments = log.segments()
+    for count, facts in enumerate(reversed(segments), 1):
+        last_index = max((older.last_index or 0 for older in segments[:-count]), default=0)
+        if any(newer.first_index and newer.first_index <= last_index for newer in segments[-count:]):
+            continue
         with open_segment(Path(log.path, segment_name(facts.sequence))) as segment:
             if facts.first_index and all(version <= segment.header.schema_version
                                          for index, version in changes if index < facts.first_index):
@@ -150,16 +155,16 @@ def _segments_for_schema_changes(tablet: Any) -> int:
 
 def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
     log = tablet.store.log
-    # A schema change is kept until a later segment's header has its columns, and an idle tablet begins no segment.
+    # Schema changes and replaced operations are kept until a later segment begins, which needs more writes.
     anchors = [anchor for anchor in log.anchors.holders()
-               if anchor.index < tablet.rows.applied_index and anchor.owner != SCHEMA_OWNER]
+               if anchor.index < tablet.rows.applied_index and anchor.owner not in (SCHEMA_OWNER, REPLACED_OWNER)]
     if isinstance(server, Master):      # it has written since the idle time, to record the elections that followed
         anchors = [anchor for anchor in anchors if anchor.kind != "store" or time.time() - anchor.since >= _IDLE_S]
     if not tablet.rows.view.memory[0].rows.row_count and len(log.segments()) == 1:      # a flush would free nothing
         anchors = [anchor for anchor in anchors if not anchor.owner.startswith("memrowset")]
     if anchors:
         yield f"a log anchor is never released\n{anchors}"
-    elif len(segments := log.segments()) > _SEGMENTS_MAX and len(segments) > _segments_for_schema_changes(tablet):
+    elif len(segments := log.segments()) > _SEGMENTS_MAX and len(segments) > _segments_for_replay(tablet):
         yield f"log segments are not deleted\n{len(segments)} segments, retained by {log.gc_plan().blocked_by}"
     if orphans := tablet.store.metadata.message.orphaned_blocks:
         yield f"orphaned blocks stay listed\n{len(orphans)} blocks"
