@@ -26,6 +26,7 @@ from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.proxy import CallOptions
 
 _CLOCK_TIMEOUT_S: Final = 1.0
+_DISCONNECT_ROUNDS_MAX: Final = 3       # More would be needed only if other threads went on using the client.
 _LOCAL_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "::1", socket.gethostname()})
 
 
@@ -194,7 +195,7 @@ class Cluster:
     async def disconnect(self, grace_s: float) -> None:
         """Close all connections, and stay usable. RPCs in flight get `grace_s` to finish."""
         await self._abandon_lookups()
-        while True:
+        for _ in range(_DISCONNECT_ROUNDS_MAX):
             if (leader := self.masters.known_leader) is not None:
                 self.masters.forget(leader)
             await self.servers.reconnect(grace_s)

@@ -19,13 +19,18 @@ class SharedTask(Generic[_T]):
         """Wait for the task in progress, or else for a new one."""
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(start())
-            # All callers may have timed out before it fails; asyncio would then print its error.
-            self._task.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._task.add_done_callback(self._forget)
         self._waiter_count += 1
         try:
             return await asyncio.shield(self._task)
         finally:
             self._waiter_count -= 1
+
+    def _forget(self, task: asyncio.Task[_T]) -> None:
+        if self._task is task:
+            self._task = None
+        if not task.cancelled():
+            task.exception()        # All callers may have timed out before it failed; asyncio would print its error.
 
     async def abandon(self) -> bool:
         """End a task that has outlived its callers, and return whether there was one."""
