@@ -8,7 +8,7 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, next_entry
 from kudu_storage.replay.log.rules cimport (
-    COMMIT_BUFFER, COMMIT_ORPHAN, REPLICATE_APPEND, REPLICATE_REPLACE, judge_commit, judge_replicate,
+    COMMIT_BUFFER, COMMIT_ORPHAN, REPLICATE_APPEND, REPLICATE_REPLACE, begins_anew, judge_commit, judge_replicate,
 )
 
 from kudu_storage.errors import InternalError
@@ -40,7 +40,7 @@ cdef class PendingWindow:
     cdef int add(self, const LogEntry* entry, int32_t segment, int64_t file_offset, int32_t ordinal) noexcept nogil:
         cdef int verdict
         cdef PendingOp* op
-        if self.highest_orphan < entry.index < self.first_index and not self.highest_buffered:    # log/rules.D3
+        if begins_anew(entry.index, self.first_index, max(self.highest_orphan, self.highest_buffered)):
             self._void(self.first_index)
             self.first_index = -1
         if self.first_index < 0:
@@ -75,13 +75,12 @@ cdef class PendingWindow:
     cdef CommitVerdict commit(self, const LogEntry* entry) noexcept nogil:
         cdef CommitVerdict verdict
         cdef PendingOp* op = NULL
-        if self.first_index < 0 or entry.index < self.first_index:
-            self.highest_orphan = max(self.highest_orphan, entry.index)
-            return COMMIT_ORPHAN
         if self.ready_end <= entry.index < self.next_index:
             op = slot_of(self, entry.index)
         verdict = judge_commit(entry.index, entry.term, self.first_index, self.ready_end, self.next_index,
                                0 if op == NULL else op.term, False if op == NULL else op.committed)
+        if verdict == COMMIT_ORPHAN:
+            self.highest_orphan = max(self.highest_orphan, entry.index)
         if verdict != COMMIT_BUFFER:
             return verdict
         op.committed = True

@@ -24,6 +24,11 @@ cdef enum CommitVerdict:
     COMMIT_TWICE = 5
 
 
+cdef inline bint begins_anew(int64_t index, int64_t first_index, int64_t highest_committed) noexcept nogil:
+    """Whether a REPLICATE replaces the log's first one (D3). `highest_committed` includes orphaned COMMITs."""
+    return highest_committed < index < first_index
+
+
 cdef inline ReplicateVerdict judge_replicate(int64_t index, int64_t first_pending, int64_t next_index,
                                              int64_t highest_committed) noexcept nogil:
     """`first_pending` .. `next_index` are the pending operations; at the log's first REPLICATE pass its own index."""
@@ -38,9 +43,9 @@ cdef inline ReplicateVerdict judge_replicate(int64_t index, int64_t first_pendin
 
 cdef inline CommitVerdict judge_commit(int64_t index, int64_t term, int64_t first_index, int64_t first_pending,
                                        int64_t next_index, int64_t pending_term, bint has_commit) noexcept nogil:
-    """`first_index` is the index of the log's first REPLICATE; `pending_term` and `has_commit` describe the pending
-    operation of that index, if it is pending."""
-    if index < first_index:
+    """`first_index` is the index of the log's first REPLICATE, or -1; `pending_term` and `has_commit` describe the
+    pending operation of that index, if it is pending."""
+    if first_index < 0 or index < first_index:
         return COMMIT_ORPHAN
     if index >= next_index:
         return COMMIT_WITHOUT_REPLICATE

@@ -274,3 +274,14 @@ def test_no_entry_counts_of_a_batch_that_cannot_be_parsed(tmp_path: Path) -> Non
     assert result.report.problems == []
     for report in (result.report, verify(directory)):
         assert [(s.status, s.entries) for s in report.segments] == [("torn_tail", 2)]
+
+
+@pytest.mark.parametrize("committed_index", [4, 5, 6, 7])
+def test_a_log_begins_anew_only_above_its_commits(tmp_path: Path, committed_index: int) -> None:
+    log = CraftedLog(next_index=7)
+    log.write([INSERT_ONE])
+    log.commit(CraftedLog(next_index=committed_index).write([INSERT_ONE]), 1)
+    log.term, log.next_index = 2, 5
+    log.applied([INSERT_ZERO])
+    problems = replay(log.save(tmp_path)).report.problems
+    assert any("already committed" in str(problem) for problem in problems) == (committed_index >= 5), problems

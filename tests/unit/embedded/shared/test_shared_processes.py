@@ -22,9 +22,10 @@ from support.sharing import is_owner, people_schema
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
+from kudu_storage.changes import Upserted
 from kudu_storage.embedded.shared import connection
 from kudu_storage.embedded.shared.tablet_service import TabletService
-from kudu_storage.errors import DiskError, InvalidArgument, LogClosed
+from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, TabletClosed
 
 pytestmark = pytest.mark.real_time
 FORK = multiprocessing.get_context("fork")
@@ -280,6 +281,20 @@ def test_a_reader_from_before_a_fork_stays_with_the_parent(tmp_path, start):
         assert bytes(next(mail)) == b"1"
         require_success(start(child))
         assert bytes(next(mail)) == b"2" and guest.append(b"3").wait().last.index == 3
+
+
+@pytest.mark.parametrize("role", ["owner", "guest"])
+def test_a_change_stream_from_before_a_fork_stays_with_the_parent(tmp_path, start, role):
+    def child():
+        with pytest.raises(TabletClosed, match="fork"):
+            next(stream)
+        stream.close()
+
+    with Tablet.create(tmp_path, people_schema(), shared=True) as owner, Tablet.open(tmp_path, shared=True) as guest:
+        owner.insert({"id": 1})
+        stream = (owner if role == "owner" else guest).changes(follow=False)
+        require_success(start(child))
+        assert sum(isinstance(event, Upserted) for event in stream) == 1
 
 
 def test_a_consumer_is_taken_over_from_a_killed_process(tmp_path, start):
