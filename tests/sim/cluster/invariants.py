@@ -152,7 +152,9 @@ def _check_peers_anchor(_: None, kept: KeptLog) -> None:
 
 def _record_failure(_: None, __: ManagedReplica, error: BaseException) -> None:
     is_of_machine = is_shortage(error) or (isinstance(error, OSError) and not isinstance(error, NotFound))
-    journal.append("failure", (socket.gethostname(), type(error).__name__, str(error), is_of_machine))
+    is_half_deleted = any(is_so and path in str(error) for path, is_so in dict(journal.records("half-deleted")).items())
+    has_reason = is_of_machine or is_half_deleted
+    journal.append("failure", (socket.gethostname(), type(error).__name__, str(error), has_reason))
 
 
 def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
@@ -164,8 +166,7 @@ def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
 
 def _remove_log(remove_log: Callable[..., None], path: str, disk: object) -> None:
     """On a full disk, a replica that is to be deleted gives up its log before its superblock says so."""
-    if isinstance(sys.exception(), OSError):
-        journal.append("sacrificed", path)
+    journal.append("half-deleted", (path, isinstance(sys.exception(), OSError)))
     remove_log(path, disk)
 
 

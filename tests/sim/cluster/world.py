@@ -145,6 +145,7 @@ class Host:
         """Step the wall clock so that it is this far ahead of the true time."""
         disturb(self.name)
         self.clock_error_s = seconds
+        self._world.hosts_with_clock_errors.add(self.name)
         self._world.clock_error_s_max = max(self._world.clock_error_s_max, abs(seconds))
         kernel.set_wall_offset(self.index, EPOCH_S * 10**9 + nanoseconds(seconds))
 
@@ -187,6 +188,7 @@ class World:
         self._cut_counts: dict[tuple[int, int], int] = {}
         self.skipped_s = 0.0
         self.clock_error_s_max = 0.0        # of any host so far
+        self.hosts_with_clock_errors: set[str] = set()
         self.hosts: list[Host] = []
         self.own_host = self.add_host("sim")
 

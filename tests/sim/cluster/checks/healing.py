@@ -66,9 +66,11 @@ def has_forgotten_replicas(census: Census) -> bool:
 
 def _leftovers(run: Run, census: Census) -> Iterator[str]:
     # A master never deletes a replica of a tablet that it has forgotten.
+    error_s = run.world.clock_error_s_max
+    if error_s and not any(name.startswith("master") for name in run.world.hosts_with_clock_errors):
+        error_s = 0
     may_forget = flag_of(run, "master", "enable_metadata_cleanup_for_deleted_tables_and_tablets") and \
-        now() + run.world.clock_error_s_max > \
-        flag_of(run, "master", "metadata_for_deleted_table_and_tablet_reserved_secs")
+        now() + error_s > flag_of(run, "master", "metadata_for_deleted_table_and_tablet_reserved_secs")
     for server, state in census.states.items():
         for tablet_id, replica in state.replicas.items():
             tablet = census.tablets.get(tablet_id)

@@ -34,10 +34,8 @@ def cluster_heals_after_log_gc_and_a_crash(run: Run) -> None:
 
 @check(order=2)
 def replicas_fail_only_for_a_reason(run: Run) -> None:
-    for host, kind, text, is_of_machine in journal.records("failure"):
-        # A replica whose deletion on a full disk was interrupted has lost its log (tablet_manager/files.py).
-        is_half_deleted = any(path in text for path in journal.records("sacrificed"))
-        if not is_of_machine and not is_half_deleted and host not in run.damaged_hosts:
+    for host, kind, text, has_reason in journal.records("failure"):
+        if not has_reason and host not in run.damaged_hosts:
             raise Violation(f"a replica fails with {kind} although no file was lost or corrupted\n{host}: {text}")
 
 
