@@ -60,12 +60,14 @@ def _groups(census: Census) -> Iterator[tuple[str, list[CatalogTablet]]]:
 
 
 def _uneven_replicas(census: Census) -> Iterator[str]:
-    """Named machines may be unable to take each other's replicas, so only the servers of each must be even."""
+    """A machine with several servers may be unable to take others' replicas, so these need be even only among them."""
     tservers = {uuid: server for uuid, server in census.servers.items() if server.kind == "tserver"}
-    for machine in sorted({server.machine for server in tservers.values()}):
+    sizes = Counter(server.machine for server in tservers.values())
+    shared = {uuid: server.machine if sizes[server.machine] > 1 else "" for uuid, server in tservers.items()}
+    for machine in sorted(set(shared.values())):
         for name, tablets in (*_groups(census), ("the cluster", _tablets(census).values())):
             counts = {str(server): sum(uuid in tablet.members for tablet in tablets)
-                      for uuid, server in tservers.items() if server.machine == machine}
+                      for uuid, server in tservers.items() if shared[uuid] == machine}
             if max(counts.values()) - min(counts.values()) > 1:
                 yield f"{name} has these replicas: {counts}"
 
