@@ -5,6 +5,8 @@
  U2  Health and sizes are accepted only from the leader of the tablet's latest known term and configuration.
  U3  The cost of a periodic pass depends on the number of servers, unsettled tables and tablets with a former
      address, and that of a heartbeat on the number of replicas in it. Neither depends on the size of the catalog.
+ U4  A report is dropped once a newer one has arrived from its server, or that server has registered again. The server
+     has given up on that heartbeat, and reports its changes again.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -39,10 +41,13 @@ _log = logging.getLogger(logger_name(__name__))
 async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB) -> None:
     """Process a tablet server's report, and start the tasks that follow from it. Raises MasterRefusal."""
     replicas, strangers = report.updated_tablets, 0
+    server.note_report(report.sequence_number)
     for first in range(0, len(replicas), _BATCH_SIZE):
         if first:
             await asyncio.sleep(0)
         async with leader.lock:
+            if server.report_number != report.sequence_number or leader.tservers.find(server.instance) is not server:
+                return      # U4
             part, tablets = replicas[first:first + _BATCH_SIZE], leader.catalog.tablets
             found = {tablet: one for one in part if (tablet := tablets.get(one.tablet_id)) is not None}
             strangers += len(part) - len(found)

@@ -45,6 +45,7 @@ UNRESPONSIVE_AFTER_S: Final = 10.0
 _MAPPING_TIMEOUT_S: Final = 10.0
 _MAPPING_BYTES_MAX: Final = 4096
 _PROBE_S: Final = 2.0       # less than a connection's own timeout, whose error would look like a refusal
+_REPORT_NUMBERS: Final = 1 << 31        # Sequence numbers wrap around.
 _LOCATION: Final = re.compile(r"/[A-Za-z0-9_./-]{0,255}")
 _log = logging.getLogger(logger_name(__name__))
 
@@ -70,6 +71,7 @@ class TServer:
         self.info = pb.TSInfoPB(
             permanent_uuid=self.uuid, rpc_addresses=registration.rpc_addresses, location=location or None)
         self.reported_term = 0
+        self.report_number: int | None = None       # the sequence number of its newest tablet report
         self.follows_addresses = False
         self.confirmed_term = self.confirmed_number = 0     # leader/addresses.py
         self.is_displaced = False       # S2
@@ -118,6 +120,10 @@ class TServer:
         if connection is not self._connection:
             self._connection = connection
             connection.end_callbacks.append(lambda _: self._lost(connection))
+
+    def note_report(self, number: int) -> None:
+        if self.report_number is None or (number - self.report_number) % _REPORT_NUMBERS < _REPORT_NUMBERS // 2:
+            self.report_number = number
 
     def _lost(self, connection: Peer) -> None:
         if connection is self._connection:
@@ -178,6 +184,7 @@ class TServers:
             await self._check_successor(before, server, led_term)
             if (before.instance, before.addresses) == (server.instance, server.addresses):
                 server.confirmed_term, server.confirmed_number = before.confirmed_term, before.confirmed_number
+                server.report_number = before.report_number
         elif len(self.by_uuid) >= SERVERS_MAX:
             raise CallRefused(f"Service unavailable: at most {SERVERS_MAX} tablet servers can register with a master")
         for other in self.by_uuid.values():

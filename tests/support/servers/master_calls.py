@@ -104,12 +104,12 @@ class SimulatedServer:
         return await self.beat([], **{"registration": {"rpc_addresses": [{"host": host, "port": port}]},
                                       "replica_management_info": {"replacement_scheme": 1}, **fields})
 
-    async def beat(self, replicas: list[Any] | None = None, **fields: Any) -> Any:
+    async def beat(self, replicas: list[Any] | None = None, number: int = 1, **fields: Any) -> Any:
         """replicas: those that changed; None: a full report."""
         return await self.master.call(
             "TSHeartbeat", common={"ts_instance": {"permanent_uuid": self.uuid, "instance_seqno": 1}},
             num_live_tablets=len(self.replicas), **fields,
-            tablet_report={"is_incremental": replicas is not None, "sequence_number": 1,
+            tablet_report={"is_incremental": replicas is not None, "sequence_number": number,
                            "updated_tablets": list(self.replicas.values()) if replicas is None else replicas})
 
     def _take(self, call: Request) -> bytes:

@@ -218,6 +218,26 @@ async def test_a_leader_that_has_restarted_may_report_no_consensus_state(tmp_pat
         assert not (await server.beat([{"tablet_id": tablet.id, "state": "BOOTSTRAPPING"}])).HasField("error")
 
 
+@pytest.mark.parametrize("registers_again", [False, True])
+@in_loop
+async def test_a_late_report_does_not_replace_a_newer_one(tmp_path: Path, registers_again: bool) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        (server,) = (await stage.simulated(1)).values()
+        await stage.caller(master).create("t", replicas=1)
+        (tablet,) = master.leader.catalog.by_name[b"t"].tablets
+        await until(lambda: server.replicas)
+        starting = [{"tablet_id": tablet.id, "state": "BOOTSTRAPPING"}]
+        for late, newer in ((2, 3), (2**30 - 1, 2**30), (2**31 - 3, 2**31 - 2), (2**31 - 1, 0)):
+            await server.beat(starting, late)
+            assert tablet.not_running
+            await server.beat(None, newer)
+            if registers_again:
+                await server.register(number=late)
+            await server.beat(starting, late)
+            assert not tablet.not_running
+
+
 @in_loop
 async def test_corrupt_requests_get_a_response_and_leave_a_loadable_catalog(tmp_path: Path) -> None:
     luck, bounds = random.Random(5), rows((LOWER, {"a": 1, "b": b"x"}), (UPPER, {"a": 5}))
