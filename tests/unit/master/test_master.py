@@ -265,6 +265,7 @@ async def test_corrupt_requests_get_a_response_and_leave_a_loadable_catalog(tmp_
             data[luck.randrange(len(data))] = luck.choice([0, 1, 8, 255, luck.randrange(256)])
             with contextlib.suppress(RemoteError):
                 await caller.channel.call(Method(SERVICE, method), bytes(data), timeout_s=60)
+            master.tservers.by_uuid[server.uuid].report_number = None       # A corrupt one would outdate the next.
             report = [server.replicas.get(tablet.id, report[0]) for tablet in
                       master.leader.catalog.by_name[b"t"].tablets] or report
         names = await caller.names()
