@@ -22,7 +22,7 @@ class Applicable(NamedTuple):
     runs: list[NativeRun]
 
 class Pending(NamedTuple):
-    """An append or truncation that is not yet reported as durable. `token` is None if it wrote nothing."""
+    """An append or truncation that is not yet reported as durable. `token` is None for a truncation."""
 
     batch: int
     first: int
@@ -59,9 +59,9 @@ class ReplicaLogBase:
     def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks) -> None: ...
     def append(self, batch: int, runs: Sequence[Run], payload: Payload | None, timestamp: int) -> Future[None] | None:
         """Append a batch. If the log's queue is full, append nothing and return a future that says when to retry."""
-    def append_payloads(self, run: Run, payloads: list[bytes], timestamp: int) -> Append | None: ...
-    def append_entries(self, first: int, entries: bytes) -> Append | None: ...
-    def append_in_place(self, first: int, encode: Callable[[LogWriter], Append | None]) -> Append | None:
+    def append_payloads(self, run: Run, payloads: list[bytes], timestamp: int) -> Append: ...
+    def append_entries(self, first: int, entries: bytes) -> Append: ...
+    def append_in_place(self, first: int, encode: Callable[[LogWriter], Append | None]) -> Append:
         """Append operations from `first` on, which `encode` writes directly into the log's memory. `encode` returns
         None if they would not follow the last operation."""
     def append_commits(self, runs: list[NativeRun]) -> None:

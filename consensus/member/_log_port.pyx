@@ -1,8 +1,8 @@
 """The native base of ReplicaLog, which runs for each batch: appends, durability notices, reads from the log cache.
 
 log_port.py has the other half: the core's own operations, truncation, and reads from disk. Its invariants
-(log_port.L1 to log_port.L4) hold here too.
-Hooks that the subclass provides: _append_own() for the Raft core's own operations, and _lost() for failed appends.
+(log_port.L1 to log_port.L5) hold here too.
+The subclass provides _append_own() for the Raft core's own operations.
 Runs on one loop's thread.
 """
 cimport cython
@@ -18,7 +18,7 @@ from collections import namedtuple
 cdef object ops_field, encode_commits, look, operations
 from kudu_storage._native.messages.consensus_ops import ops_field
 from kudu_storage._native.wal.operations import encode_commits, look, operations
-from kudu_storage.errors import KuduStorageError, LogBackpressure, NoSpace
+from kudu_storage.errors import InternalError, KuduStorageError, LogBackpressure, NoSpace, OutOfMemory
 
 REQUEST_BYTES_MAX = 1 << 20
 # How long COMMITs wait to be written together with operations. Alone they would cost a sync that delays the next batch.
@@ -71,6 +71,7 @@ cdef class ReplicaLogBase:
     # -- appending -----------------------------------------------------------------------------------------------------
     def append(self, batch, runs, payload, timestamp):
         cdef int64_t size_bytes = 0
+        self._writer.predecessor = predecessor = _last_token(self._pending)     # log_port.L5
         try:
             token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)
         except LogBackpressure:
@@ -81,6 +82,12 @@ cdef class ReplicaLogBase:
             if self.is_unwritten:
                 _settle_soon(self)      # the driver waits, so it will not come to write_short()
             return room
+        except KuduStorageError:
+            if not _is_dropped(predecessor):
+                raise
+            token = predecessor
+        finally:
+            self._writer.predecessor = None
         for run in runs:
             size_bytes += <int64_t> run.size_bytes
         self._marks.note(run.last, size_bytes, loop_time(self.time))
@@ -88,7 +95,7 @@ cdef class ReplicaLogBase:
 
     def append_payloads(self, run, list payloads not None, uint64_t timestamp):
         if self._writer.next_index != run.first:
-            return self._lost(run.first)
+            raise _misplaced(self, run.first)
         if self._writer.core.term != <int64_t> run.term:
             self._writer.term = run.term
         return self._writer.append_many(payloads, timestamp)
@@ -96,13 +103,16 @@ cdef class ReplicaLogBase:
     def append_entries(self, int64_t first, entries):
         cdef int64_t behind = <int64_t> self._writer.next_index - first
         if behind < 0:
-            return self._lost(first)
+            raise _misplaced(self, first)
         # Only an append that replaces operations goes through the log's readers, where it may wait for a running log
         # GC.
         return (self.log if behind else self._writer).append_entries(entries, replace=True)
 
     def append_in_place(self, first, encode):
-        return encode(self._writer) or self._lost(first)
+        token = encode(self._writer)
+        if token is None:
+            raise _misplaced(self, first)
+        return token
 
     def append_commits(self, list runs not None):
         if self.commits:
@@ -181,6 +191,26 @@ cdef class ReplicaLogBase:
             return None
         last[0], size_bytes[0] = end - 1, size
         return ops_field(parts, first, end - 1)
+
+
+cdef object _last_token(list pending):
+    for append in reversed(pending):
+        if append[TOKEN] is not None:
+            return append[TOKEN]
+    return None
+
+
+cdef bint _is_dropped(token) except -1:
+    try:
+        if token is not None:
+            token.done
+    except (NoSpace, OutOfMemory):
+        return True
+    return False
+
+
+cdef object _misplaced(ReplicaLogBase tail, first):
+    return InternalError(f"cannot append operation {first}: the log ends at index {tail._writer.next_index - 1}")
 
 
 cdef int _arm(ReplicaLogBase tail, token) except -1:

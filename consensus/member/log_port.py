@@ -10,6 +10,8 @@ L2  The loop's thread never reads, syncs or renames. Appends are queued for the 
 L3  Truncation is logical and writes nothing. The next operation with a lower index voids those above it. After a crash
     before that, the truncated operations reappear, which Raft allows.
 L4  When the disk is full, all queued appends fail in order, and the first lost index is reported once (`Events.cut`).
+L5  Until that report, later appends fail with them. The writer decides this under its mutex, not by the index: after
+    a dropped replacement, the next index fits behind an operation that was to be replaced.
 """
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.errors import InternalError, KuduStorageError
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import entry_bytes
@@ -75,13 +77,7 @@ class ReplicaLog(ReplicaLogBase):
             self._fd = -1
 
     # -- appending -----------------------------------------------------------------------------------------------------
-    def _lost(self, first: int) -> Append | None:
-        """Skip an append whose predecessors were dropped on a full disk, which has not been reported yet (L4)."""
-        if not self._pending:
-            raise InternalError(f"cannot append operation {first}: the log ends at index {self._writer.next_index - 1}")
-        return None
-
-    def _append_own(self, run: Run, timestamp: int) -> Append | None:
+    def _append_own(self, run: Run, timestamp: int) -> Append:
         """Append this leader's own NO_OP or CONFIG operation."""
         message = _replicate_pb(timestamp=timestamp, op_type=_OP_TYPES[run.kind])
         message.id.term, message.id.index = run.term, run.first

@@ -40,6 +40,7 @@ cdef class LogWriter:
     cdef public bint follows_tokens    # the log's owner does, and hears of each loss by them: raise_if_lost() is silent
     cdef public object directory_lock       # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited
+    cdef Append predecessor         # while it is set, an operation is queued only if that append has not been dropped
     cdef bint compresses_here
     cdef bint is_left_alone         # appends wake no thread: their caller goes on with write_here() or hurry()
     cdef bint closed

@@ -530,6 +530,8 @@ cdef class LogWriter:
         cdef AppendStatus status
         cdef size_t queued = 0
         cdef bint moved = False, lost
+        if after is None and batch.kind == ENTRY_REPLICATE:
+            after = self.predecessor
         if self.compresses_here:
             try:
                 self._compress(batch)

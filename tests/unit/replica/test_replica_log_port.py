@@ -20,6 +20,7 @@ from consensus.transport import LogBatches
 from consensus.transport.configs import config_record, record_config
 from consensus.transport.names import Names
 from kudu_storage import Log
+from kudu_storage._native.encoding import codec
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage._native.wal.operations import look, operations
 from kudu_storage.errors import InternalError
@@ -271,6 +272,40 @@ def test_a_full_disk_is_reported_as_one_truncation_at_the_first_lost_index(porte
         assert p.notified == [1, "cut 2", p.batch] \
             and [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2), (2, 3)]
     ported(test)
+
+
+def test_nothing_is_appended_after_a_replacement_that_a_full_disk_has_dropped(ported: Any) -> None:
+    async def test(p: Port) -> None:
+        p.propose(1, 1, b"a", b"b", b"c")
+        await p.write()
+        p.disk.fail("write", 1, errno.ENOSPC)
+        p.append(Run(2, 2, 2, Kind.NO_OP))
+        p.log.writer.pump()
+        p.append(Run(2, 3, 3, Kind.NO_OP))      # After a crash, it would vouch for operation 1.2.
+        await p.write()
+        assert p.notified == [1, "cut 1"]
+        assert [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2), (1, 3)]
+    ported(test)
+
+
+@pytest.mark.parametrize("kind", [Kind.DATA, Kind.NO_OP])
+def test_an_append_fails_with_those_that_are_dropped_while_it_is_encoded(
+        ported: Any, monkeypatch: pytest.MonkeyPatch, kind: Kind) -> None:
+    async def test(p: Port) -> None:
+        def write_and_compress(*arguments: Any) -> bytes:
+            monkeypatch.undo()
+            p.log.writer.pump()
+            return codec.compress(*arguments)
+
+        p.propose(1, 1, b"a")
+        await p.write()
+        p.disk.fail("write", 1, errno.ENOSPC)
+        p.propose(1, 2, b"lost")
+        monkeypatch.setattr(codec, "compress", write_and_compress)
+        p.append(Run(1, 3, 3, kind), payload=Proposed([b"c"], 99) if kind is Kind.DATA else None)
+        await p.write()
+        assert p.notified == [1, "cut 1"] and [e.index for e in p.log.read()] == [1]
+    ported(test, compression="zlib")
 
 
 def test_an_older_term_may_follow_operations_rolled_back_by_a_full_disk(ported: Any) -> None:
