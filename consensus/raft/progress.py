@@ -62,7 +62,7 @@ class Progress:
         self.rewound_seq = 0          # responses to requests up to this one do not move next_index
         self.acked_seq = 0            # newest request with a successful response
         self.heard_seq = 0            # newest request with any response in this term
-        self.advanced = 0             # how far the last response advanced match_index
+        self.advanced = 0             # how far the last response advanced match_index, unless it answered a probe
         self.doubts = 0               # consecutive rejections that contradict earlier acknowledgements
         self.contact_us = now_us
         self.running_us = now_us      # when its replica was last seen running; its server's rejections do not count
@@ -112,8 +112,9 @@ class Progress:
         self.acked_seq = max(self.acked_seq, response.seq)
         self.last_error = None
         self.doubts = 0
-        self.advanced = max(0, agreed_index - self.match_index)
-        self.match_index += self.advanced
+        # What a probe finds was not replicated by this request. After a tablet copy, it may be most of the log.
+        self.advanced = max(0, agreed_index - self.match_index) if self.sending is Sending.REPLICATE else 0
+        self.match_index = max(self.match_index, agreed_index)
         in_flight = self.in_flight
         while in_flight and in_flight[0][2] <= self.match_index:
             self.in_flight_bytes -= in_flight.popleft()[3]

@@ -71,9 +71,12 @@ def replicate_config(s: State, config: Config, token: object) -> None:
 
 
 def promote(s: State, p: Progress) -> None:
-    """Promote a learner that is marked for it, once one more batch as large as its last would catch it up."""
+    """Promote a learner that is marked for it, once one more batch as large as its last would catch it up.
+
+    Operations in flight count as received: under load, a distant learner is always several batches behind.
+    """
     config = s.configs.active
-    if len(config.voters) == len(config.peers) or p.match_index == 0 or p.match_index + p.advanced < s.commit_index:
+    if len(config.voters) == len(config.peers) or p.match_index == 0 or p.next_index + p.advanced <= s.commit_index:
         return
     peer = config.peer(p.peer_id)
     if peer is None or not peer.promote or peer.member_type is MemberType.VOTER:
