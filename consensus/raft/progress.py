@@ -62,7 +62,7 @@ class Progress:
         self.rewound_seq = 0          # responses to requests up to this one do not move next_index
         self.acked_seq = 0            # newest request with a successful response
         self.heard_seq = 0            # newest request with any response in this term
-        self.advanced = 0             # how far the last response advanced match_index, unless it answered a probe
+        self.advanced = 0             # how far the last response advanced match_index; 0 after a probe
         self.doubts = 0               # consecutive rejections that contradict earlier acknowledgements
         self.contact_us = now_us
         self.running_us = now_us      # when its replica was last seen running; its server's rejections do not count
