@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.admin.rebalancing.layout import TabletLayout
 from kudu_storage.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.admin.rebalancing.machines import Machines
+from kudu_storage.admin.rebalancing.replicas import Goals, plan_moves
 from sim.cluster.admin import command, flag_of, healing_time_s
 from sim.cluster.registry import check
 from sim.cluster.replication import CatalogTablet, Census
@@ -36,6 +38,8 @@ def cluster_becomes_balanced_and_stays_still(run: Run) -> None:
         problems = list(census.problems())
         if uses_command or "auto_rebalancing" in kinds:
             problems += _uneven_replicas(census)
+        if "auto_rebalancing" in kinds and not problems:
+            problems += _planned_moves(census)
         if "auto_leader_rebalancing" in kinds and not problems:
             problems += _uneven_leaders(census)
         return next(iter(problems), None)
@@ -72,11 +76,21 @@ def _uneven_replicas(census: Census) -> Iterator[str]:
                 yield f"{name} has these replicas: {counts}"
 
 
+def _planned_moves(census: Census) -> Iterator[str]:
+    """Only the planner knows which replicas can move between machines with several servers."""
+    machines = {uuid: server.machine for uuid, server in census.servers.items() if server.kind == "tserver"}
+    return map(str, plan_moves(_layouts(census), dict.fromkeys(machines, ""), Goals(), Machines(machines)))
+
+
 def _uneven_leaders(census: Census) -> Iterator[str]:
     """What one transfer could improve is found without the planner. Only the planner knows of longer chains."""
     for name, tablets in _groups(census):
         counts = Counter(tablet.leader for tablet in tablets)
         if any(counts[tablet.leader] - counts[uuid] > 1 for tablet in tablets for uuid in tablet.members):
             yield f"{name} has these leaders: {counts}"
-    yield from map(str, plan_transfers([TabletLayout(tablet_id, (tablet.table_id,), tablet.members, tablet.leader)
-                                        for tablet_id, tablet in _tablets(census).items()], 1))
+    yield from map(str, plan_transfers(_layouts(census), 1))
+
+
+def _layouts(census: Census) -> list[TabletLayout]:
+    return [TabletLayout(tablet_id, (tablet.table_id,), tablet.members, tablet.leader)
+            for tablet_id, tablet in _tablets(census).items()]
