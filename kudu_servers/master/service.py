@@ -165,9 +165,10 @@ class MasterService:
         server = self._tservers.find(message.common.ts_instance)
         if server is not None:
             server.heard(request.peer)
-            self._note_enforcement(server, message)
-            server.lacks_space, server.vitals = lacks_space(message), vitals_of(message)
-            server.certificate = certificate_of(message)
+            if not message.HasField("tablet_report") or server.note_report(message.tablet_report.sequence_number):
+                self._note_enforcement(server, message)
+                server.lacks_space, server.vitals = lacks_space(message), vitals_of(message)
+                server.certificate = certificate_of(message)
         leader = (await self._settled(request)).leader
         response.master_instance.CopyFrom(self._instance)
         response.needs_reregister, response.leader_master = server is None, leader is not None and leader.leads

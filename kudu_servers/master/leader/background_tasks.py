@@ -40,21 +40,23 @@ _log = logging.getLogger(logger_name(__name__))
 
 async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB) -> None:
     """Process a tablet server's report, and start the tasks that follow from it. Raises MasterRefusal."""
+    def is_outdated() -> bool:      # U4
+        return server.report_number != report.sequence_number or leader.tservers.find(server.instance) is not server
+
     replicas, strangers = report.updated_tablets, 0
-    server.note_report(report.sequence_number)
     for first in range(0, len(replicas), _BATCH_SIZE):
         if first:
             await asyncio.sleep(0)
         async with leader.lock:
-            if server.report_number != report.sequence_number or leader.tservers.find(server.instance) is not server:
-                return      # U4
+            if is_outdated():
+                return
             part, tablets = replicas[first:first + _BATCH_SIZE], leader.catalog.tablets
             found = {tablet: one for one in part if (tablet := tablets.get(one.tablet_id)) is not None}
             strangers += len(part) - len(found)
             await _take(leader, server, found)
             if len(found) < len(part):
                 look_for_lost_tablets(leader, server, part)
-    if not report.is_incremental:
+    if not report.is_incremental and not is_outdated():
         server.reported_term = leader.term
         if strangers:
             _log.warning("%s reports %d replicas of tablets that are unknown to cluster %s; they are not deleted. "

@@ -121,9 +121,11 @@ class TServer:
             self._connection = connection
             connection.end_callbacks.append(lambda _: self._lost(connection))
 
-    def note_report(self, number: int) -> None:
+    def note_report(self, number: int) -> bool:
+        """Return whether the tablet report with this sequence number is the newest that has arrived."""
         if self.report_number is None or (number - self.report_number) % _REPORT_NUMBERS < _REPORT_NUMBERS // 2:
             self.report_number = number
+        return self.report_number == number
 
     def _lost(self, connection: Peer) -> None:
         if connection is self._connection:

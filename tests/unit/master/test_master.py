@@ -239,6 +239,18 @@ async def test_a_late_report_does_not_replace_a_newer_one(tmp_path: Path, regist
 
 
 @in_loop
+async def test_a_late_heartbeat_without_replicas_changes_nothing(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        (server,) = (await stage.simulated(1)).values()
+        assert (await server.register(number=5)).needs_full_tablet_report
+        registered = master.tservers.by_uuid[server.uuid]
+        registered.lacks_space = True
+        assert (await server.beat(None, 4)).needs_full_tablet_report and registered.lacks_space
+        assert not (await server.beat(None, 6)).needs_full_tablet_report and not registered.lacks_space
+
+
+@in_loop
 async def test_corrupt_requests_get_a_response_and_leave_a_loadable_catalog(tmp_path: Path) -> None:
     luck, bounds = random.Random(5), rows((LOWER, {"a": 1, "b": b"x"}), (UPPER, {"a": 5}))
     table, schema = {"table_name": "t"}, {"columns": COLUMNS}
