@@ -6,13 +6,14 @@
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.math cimport INFINITY
-from libc.stdint cimport INT64_MAX, INT64_MIN, int8_t, int16_t, int32_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, int32_t
 from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_free
 from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
 from kudu_storage._native.cfile.binary_block cimport common_prefix
+from kudu_storage._native.columns.integer_bytes cimport read_integer
 from kudu_storage._native.columns.predicates cimport (
     CELL_BYTES, CELL_INTEGER, CELL_REAL, ORDER_GREATER, ORDER_LESS, CellKind, order_of,
 )
@@ -57,28 +58,12 @@ cdef inline bint _is_present(const Cells* cells, int64_t row) noexcept nogil:
     return cells.validity == NULL or bit_is_set(cells.validity, <size_t> row)
 
 
-cdef inline int64_t _integer_at(const uint8_t* cell, uint32_t width) noexcept nogil:
-    cdef int16_t small
-    cdef int32_t normal
-    cdef int64_t big
-    if width == 8:
-        memcpy(&big, cell, 8)
-        return big
-    if width == 4:
-        memcpy(&normal, cell, 4)
-        return normal
-    if width == 2:
-        memcpy(&small, cell, 2)
-        return small
-    return <int8_t> cell[0]
-
-
 cdef inline void _add_integers(ZoneWriter* writer, Cells cells, uint32_t width) noexcept nogil:
     """To be inlined with a constant width."""
     cdef int64_t low = INT64_MAX, high = INT64_MIN, value, row
     cdef bint is_present
     for row in range(cells.first, cells.end):
-        value, is_present = _integer_at(cells.column.values + row * width, width), _is_present(&cells, row)
+        value, is_present = read_integer(cells.column.values + row * width, width), _is_present(&cells, row)
         low, high = min(low, value if is_present else INT64_MAX), max(high, value if is_present else INT64_MIN)
     if low > high:
         return

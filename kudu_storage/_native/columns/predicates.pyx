@@ -10,6 +10,7 @@ from libc.string cimport memcmp, memcpy, memset
 
 from kudu_storage._native.columns.block cimport KIND_FIXED
 from kudu_storage._native.columns.block_bloom cimport BLOOM_BUCKET_BYTES, BLOOM_SEED_BYTES, bloom_may_hold
+from kudu_storage._native.columns.integer_bytes cimport read_integer
 
 from kudu_storage.errors import InternalError, InvalidArgument
 
@@ -28,24 +29,6 @@ _KINDS = {"eq": TEST_EQ, "lt": TEST_LT, "le": TEST_LE, "gt": TEST_GT, "ge": TEST
 
 
 # -- one cell ----------------------------------------------------------------------------------------------------------
-cdef inline int64_t integer_of(const uint8_t* cell, uint32_t width) noexcept nogil:
-    cdef int8_t tiny
-    cdef int16_t small
-    cdef int32_t normal
-    cdef int64_t big
-    if width == 8:
-        memcpy(&big, cell, 8)
-        return big
-    if width == 4:
-        memcpy(&normal, cell, 4)
-        return normal
-    if width == 2:
-        memcpy(&small, cell, 2)
-        return small
-    memcpy(&tiny, cell, 1)
-    return tiny
-
-
 cdef inline double real_of(const uint8_t* cell, uint32_t width) noexcept nogil:
     cdef float single
     cdef double value
@@ -71,12 +54,12 @@ cdef Order order_of(CellKind kind, uint32_t width, const uint8_t* a, size_t a_si
         v, w = real_of(a, width), real_of(b, width)
         return ORDER_LESS if v < w else ORDER_GREATER if v > w else ORDER_EQUAL if v == w else ORDER_NONE
     if width == 16:
-        x, y = integer_of(a + 8, 8), integer_of(b + 8, 8)
+        x, y = read_integer(a + 8, 8), read_integer(b + 8, 8)
         if x == y:
-            x_low, y_low = <uint64_t> integer_of(a, 8), <uint64_t> integer_of(b, 8)
+            x_low, y_low = <uint64_t> read_integer(a, 8), <uint64_t> read_integer(b, 8)
             return ORDER_LESS if x_low < y_low else ORDER_GREATER if x_low > y_low else ORDER_EQUAL
     else:
-        x, y = integer_of(a, width), integer_of(b, width)
+        x, y = read_integer(a, width), read_integer(b, width)
     return ORDER_LESS if x < y else ORDER_GREATER if x > y else ORDER_EQUAL
 
 
@@ -137,7 +120,7 @@ cdef bint _may_hold(const Test* test, const Slice* low, const Slice* high, bint 
     if test.kind > TEST_IN:
         return test.kind != TEST_NULL
     if test.kind < TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
-        return integer_of(low.data, test.width) <= test.high and integer_of(high.data, test.width) >= test.low
+        return read_integer(low.data, test.width) <= test.high and read_integer(high.data, test.width) >= test.low
     if test.less:
         order = _order_to(test, test.values, low, False)
         return order == ORDER_GREATER or (order == ORDER_EQUAL and test.equal)
@@ -189,16 +172,16 @@ cdef void _in_integer_list(const Test* test, const uint8_t* values, int64_t coun
     it is a filter before the binary search, whose branches cannot be predicted."""
     cdef uint8_t[LIST_BITMAP_BYTES] slots
     cdef uint32_t width = test.width
-    cdef uint64_t low = <uint64_t> integer_of(test.values[0].data, width), distance, slot
-    cdef uint64_t span = <uint64_t> integer_of(test.values[test.value_count - 1].data, width) - low
+    cdef uint64_t low = <uint64_t> read_integer(test.values[0].data, width), distance, slot
+    cdef uint64_t span = <uint64_t> read_integer(test.values[test.value_count - 1].data, width) - low
     cdef bint is_exact = span < LIST_SLOT_COUNT
     cdef int64_t row
     memset(slots, 0, <size_t> (span // 8 + 1) if is_exact else sizeof(slots))
     for row in range(test.value_count):
-        slot = _slot_of(<uint64_t> integer_of(test.values[row].data, width) - low, is_exact)
+        slot = _slot_of(<uint64_t> read_integer(test.values[row].data, width) - low, is_exact)
         slots[slot >> 3] |= 1 << (slot & 7)
     for row in range(count):
-        distance = <uint64_t> integer_of(values + row * width, width) - low
+        distance = <uint64_t> read_integer(values + row * width, width) - low
         slot = _slot_of(min(distance, span), is_exact)
         picked[row] &= (distance <= span) & (slots[slot >> 3] >> (slot & 7))
     if not is_exact:
@@ -341,7 +324,7 @@ cdef class ColumnTests:
         test.equal = test.kind == TEST_EQ or test.kind == TEST_LE or test.kind == TEST_GE
         test.greater = test.kind == TEST_GT or test.kind == TEST_GE
         if test.kind < TEST_IN and test.cells == CELL_INTEGER and test.width < WIDE_INTEGER_BYTES:
-            _set_range(test, integer_of(test.values[0].data, test.width))
+            _set_range(test, read_integer(test.values[0].data, test.width))
         return 0
 
     def __dealloc__(self):
