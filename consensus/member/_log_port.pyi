@@ -3,11 +3,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar, final
 
 from consensus.member.log_marks import LogMarks
-from consensus.member.log_port import Events, NativeRun
+from consensus.member.log_port import Events
 from consensus.raft.messages import LogEnd, Payload, Run
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_batches import NativeRun
 
 REQUEST_BYTES_MAX: Final[int]
 COMMITS_S: Final[float]

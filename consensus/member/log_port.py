@@ -33,15 +33,12 @@ from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.log_batches import entry_bytes
+from kudu_storage.wal.log_batches import RUN_BYTES, RUN_LAST, NativeRun, entry_bytes
 
 _KINDS: Final = {int(kind): kind for kind in Kind}
 # The OperationType of a leader's own operations.
 _OP_TYPES: Final = {Kind.NO_OP: 1, Kind.CONFIG: 5}
 _replicate_pb = pb.ReplicateMsg
-
-# Native run: (term, first, last, kind, bytes, ChangeConfigRecordPB or None).
-NativeRun = tuple[int, int, int, int, int, bytes | None]
 
 
 class Events(NamedTuple):
@@ -136,11 +133,11 @@ class ReplicaLog(ReplicaLogBase):
             _, _, found = look(part, first, last, max_bytes - size)
             if not found:
                 break
-            if parts and size + found[0][4] > max_bytes:
+            if parts and size + found[0][RUN_BYTES] > max_bytes:
                 break
             parts.append(part)
-            size += sum([run[4] for run in found])
-            first = found[-1][2] + 1
+            size += sum([run[RUN_BYTES] for run in found])
+            first = found[-1][RUN_LAST] + 1
             runs += found
         return Slice(self._runs(runs), LogBatches(parts), size) if runs else None
 
@@ -165,7 +162,7 @@ class ReplicaLog(ReplicaLogBase):
         found = self.log.prepare_batches(first, last, max_bytes, prepare_ops)
         runs = [run for _, part in found for run in part]
         payload = PreparedOperations(tuple([ops for ops, _ in found]))
-        return Slice(self._runs(runs), payload, sum([run[4] for run in runs]))
+        return Slice(self._runs(runs), payload, sum([run[RUN_BYTES] for run in runs]))
 
     def fetch_applicable(self, first: int, last: int) -> Future[list[Applicable]]:
         """Like applicable(), but read about 1 MiB from disk."""
@@ -177,5 +174,5 @@ class ReplicaLog(ReplicaLogBase):
             piece = applicable_in(part, first, last)
             if piece is not None:
                 found.append(piece)
-                first = piece.runs[-1][2] + 1
+                first = piece.runs[-1][RUN_LAST] + 1
         return found

@@ -24,7 +24,6 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from consensus.member._log_port import Applicable
-from consensus.member.log_port import NativeRun
 from consensus.member.rounds import Failure
 from consensus.replica._state_machine import TIME_SLICE_S, ApplierBase
 from consensus.replica.apply_errors import detach, is_deterministic
@@ -33,6 +32,7 @@ from consensus.replica.request_table import RequestKey, RequestTable
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported, WrongType
+from kudu_storage.wal.log_batches import NativeRun
 
 _log = logging.getLogger(__name__)
 _HASHES_MAX: Final = 16

@@ -236,11 +236,11 @@ def decode_update_response(data: Buffer, peer: str, seq: int) -> UpdateResponse 
     A rejection that says nothing about the log becomes a SendFailed. If it carries a term, which Kudu does not send
     with such errors, it becomes an UpdateResponse, since it may show the leader that its term is over.
     """
-    usual = update_response(data)
-    if usual is not None and usual[0] <= _NUMBER_MAX and usual[4] <= PEER_TIMESTAMP_MAX:
+    if (usual := update_response(data)) is not None:
         term, received, of_leader, committed_index, time_floor, quiescing = usual
-        return UpdateResponse(peer, term, _new(OpId, received), _new(OpId, of_leader), committed_index, None, seq,
-                              time_floor, 0, quiescing)
+        if term <= _NUMBER_MAX and time_floor <= PEER_TIMESTAMP_MAX:
+            return UpdateResponse(peer, term, _new(OpId, received), _new(OpId, of_leader), committed_index, None, seq,
+                                  time_floor, 0, quiescing)
     message = parse(_update_response_pb, data)
     status = message.status
     if message.responder_term > _NUMBER_MAX:

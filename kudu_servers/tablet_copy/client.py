@@ -203,7 +203,7 @@ class Sessions(Protocol):
 
 
 class TabletCopy:
-    """One attempt. `target` is used through `disk` only."""
+    """One attempt to copy a tablet. The methods of `target` may block, so they run only on the thread of `disk`."""
 
     def __init__(self, tablet_id: str, source: Sessions, target: Target, disk: DiskThread, options: CopyOptions,
                  progress: Callable[[CopyProgress], None] | None = None) -> None:

@@ -304,7 +304,8 @@ class Log(LogConsumers, LogAppender):
         Args:
             replace: Allow the first message to have an index that the log already has. That operation and all later
                 ones are then replaced. Their entries stay in the files, but readers skip them once the replacement is
-                written. If that write fails for lack of space, they remain valid.
+                written. If that write fails for lack of space, they remain valid, and the next append would follow
+                them. So wait for the token of a replacement before you append more.
         """
         return self._append_typed(1, messages, replace)
 

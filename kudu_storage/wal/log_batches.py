@@ -5,7 +5,7 @@ It may block on file reads. Operations that Raft replaced are skipped.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from kudu_storage._native.encoding.fields import bytes_field, varint_field
 from kudu_storage._native.wal.entries import CachedBatch
@@ -14,9 +14,15 @@ from kudu_storage.wal.log_reader import CHUNK_BYTES, Source
 
 # A batch of the cache, or the bytes of a LogEntryBatchPB.
 Part = CachedBatch | bytes
+# Consecutive operations of one term and kind: the term, the first and last index, the kind, their bytes in the log, and
+# a ChangeConfigRecordPB or None. Native code builds a plain tuple faster than a named one.
+NativeRun = tuple[int, int, int, int, int, bytes | None]
+RUN_FIRST: Final = 1
+RUN_LAST: Final = 2
+RUN_BYTES: Final = 4
 # Takes a part, the first and last index, and a byte limit, like consensus_ops.prepare_ops. Returns the encoded
-# operations, (term, first, last, kind, bytes in the log, ...) for each run of them, and whether all fit the limit.
-Maker = Callable[[Any, int, int, int], tuple[bytes, list[Any], bool]]
+# operations, their runs, and whether all fit the limit.
+Maker = Callable[[Any, int, int, int], tuple[bytes, list[NativeRun], bool]]
 
 
 def read_batches(source: Source, first: int, last: int, max_bytes: int) -> list[Part]:
@@ -34,11 +40,11 @@ def read_batches(source: Source, first: int, last: int, max_bytes: int) -> list[
                 continue
             size = stop - begin
             # Not the next one: the rest of the batch before did not fit.
-            if parts and (size > left or runs[0][1] != index):
+            if parts and (size > left or runs[0][RUN_FIRST] != index):
                 return parts
             whole = memoryview(part)
             parts.append(part if size == len(whole) else bytes(whole[begin:stop]))
-            index = runs[-1][2] + 1
+            index = runs[-1][RUN_LAST] + 1
             left -= size
             if index > last or left <= 0:
                 return parts
@@ -54,12 +60,12 @@ def prepare(source: Source, first: int, last: int, max_bytes: int, maker: Maker)
     index, left = first, max_bytes
     while index <= last and (not pieces or left >= CHUNK_BYTES):
         piece, runs, is_all = maker(*_whole(source(index), index, last), max(left, 0))
-        size = sum([run[4] for run in runs])
+        size = sum([run[RUN_BYTES] for run in runs])
         if pieces and size > left:
             break
         if runs:
             pieces.append((piece, runs))
-            index = runs[-1][2] + 1
+            index = runs[-1][RUN_LAST] + 1
             left -= size
         if not is_all:
             break

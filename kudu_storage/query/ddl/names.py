@@ -1,4 +1,4 @@
-"""Finds the table or column that a name in DDL means. As in queries, case matters only between twins. Pure."""
+"""Finds the table or column that a name in DDL means. Case is ignored unless two names differ only in it. Pure."""
 from __future__ import annotations
 
 from collections.abc import Collection
@@ -11,11 +11,11 @@ def find_name(name: str, existing: Collection[str]) -> str | None:
     """Return the existing name that `name` means, if any. Raises InvalidArgument if it could mean several."""
     if name in existing:
         return name
-    twins = sorted(one for one in existing if fold(one) == fold(name))
-    if len(twins) > 1:
-        raise InvalidArgument(f"the names {' and '.join(map(quote, twins))} differ only in case, which SQL ignores",
+    matches = sorted(one for one in existing if fold(one) == fold(name))
+    if len(matches) > 1:
+        raise InvalidArgument(f"the names {' and '.join(map(quote, matches))} differ only in case, which SQL ignores",
                               advice="the exact spelling of one of them")
-    return next(iter(twins), None)
+    return next(iter(matches), None)
 
 
 def column_name(name: str, existing: Collection[str]) -> str:
