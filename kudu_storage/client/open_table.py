@@ -44,14 +44,22 @@ class Column(predicates.Column):
         if isinstance(value, str) and self.spec.type.name == "BINARY":
             value = value.encode()
         found = cell_value(self.spec, value)
-        if _is_changed(self.spec, value, found):
-            raise InvalidArgument(f"column {self.name!r} ({type_name(self.spec)}) cannot hold {value!r:.80}: the "
-                                  f"predicate would compare with {found!r:.80} instead",
-                                  advice="a value that the column can hold")
+        _require_unchanged(self.spec, value, found, "the predicate would compare with")
         return Predicate(self.name, kind, (cell_of(self.spec, found),), self.spec)
 
     def __repr__(self) -> str:
         return f"Column({self.name}, parent={self.parent.name}, type={type_name(self.spec)})"
+
+
+class ExactRow(PartialRow):
+    """A row that rejects the values that kudu-python truncates, as a tablet does."""
+
+    __slots__ = ()
+
+    def set_loc(self, i: int, value: Any) -> None:
+        super().set_loc(i, value)
+        if (found := self.values[i]) is not value and found is not None:
+            _require_unchanged(self.schema.columns[i], value, found, "the row would have")
 
 
 def required_timeout(timeout: float | None, what: str) -> float:
@@ -61,8 +69,14 @@ def required_timeout(timeout: float | None, what: str) -> float:
     return timeout_s
 
 
+def _require_unchanged(column: ColumnSchema, value: Any, found: Any, effect: str) -> None:
+    if _is_changed(column, value, found):
+        raise InvalidArgument(f"column {column.name!r} ({type_name(column)}) cannot hold {value!r:.80}: {effect} "
+                              f"{found!r:.80} instead", advice="a value that the column can hold")
+
+
 def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
-    """Whether a row would take `found` in place of the value. A condition must not: `< 1.5` would become `< 1`."""
+    """Whether `found`, the result of cell_value(), is another value, as 1 is for 1.5."""
     kind, value = column.type.name, plain_value(value)
     if kind == "VARCHAR":
         return bool(found != cell_value(replace(column, length=0), value))
@@ -74,6 +88,8 @@ def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
 @unlisted("client", "info")
 class OpenTable(RowEncoding):
     """A table's metadata at the time it was opened."""
+
+    _row_class = PartialRow     # Programs for the asyncio client may rely on its truncation of values.
 
     def __init__(self, info: TableInfo) -> None:
         self.info = info
@@ -124,12 +140,17 @@ class OpenTable(RowEncoding):
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        schema = self.info.client_schema
-        row = PartialRow(schema, record)
+        return self._operation_on(self._row_class(self.info.client_schema, record), kind, expect)
+
+    def _checked_increment(self, record: Record) -> WriteOperation:
+        """Its key is truncated as a session's is, so that it finds the row that a session wrote with that key."""
+        return self._operation_on(PartialRow(self.info.client_schema, record), RowOp.UPDATE, None)
+
+    def _operation_on(self, row: PartialRow, kind: RowOp, expect: Mapping[str, Any] | None) -> WriteOperation:
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))
-        return WriteOperation(kind, schema, tuple(row.values), expect)
+        return WriteOperation(kind, row.schema, tuple(row.values), expect)
 
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self.info.empty_batch.empty_copy()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from kudu_storage.client.arrow_writes import write_frame
 from kudu_storage.client.direct_writes import DirectWrite
-from kudu_storage.client.open_table import Column, OpenTable, required_timeout
+from kudu_storage.client.open_table import Column, ExactRow, OpenTable, required_timeout
 from kudu_storage.client.operations import BY_KIND, WriteOperation
 from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import Scanner
@@ -44,6 +44,8 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
 
     Each `timeout` is 30 seconds by default, and `on_error` is "collect". A failure of the cluster raises KuduBadStatus.
     """
+
+    _row_class = ExactRow
 
     def __init__(self, client: Client, info: TableInfo) -> None:
         super().__init__(info)

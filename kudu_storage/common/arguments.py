@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kudu_storage.common.sizes import whole_number
-from kudu_storage.common.times import duration_seconds
+from kudu_storage.common.times import DURATION_EXAMPLES, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 
 
@@ -33,7 +33,8 @@ def seconds(value: Any, what: str = "a timeout") -> float | None:
     except OverflowError:
         return None if value > 0 else 0.0
     except (TypeError, ValueError):
-        raise WrongType(f"{what} must be a number of seconds or None, not {value!r:.80}") from None
+        raise WrongType(f"{what} must be a number of seconds or None, not {value!r:.80}",
+                        advice=f"a time such as {DURATION_EXAMPLES}" if isinstance(value, str) else None) from None
     if number != number:
         raise InvalidArgument(f"{what} must be a number of seconds, not NaN")
     return number

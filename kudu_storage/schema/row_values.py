@@ -1,7 +1,8 @@
 """Converts the values of single rows as kudu-python does: what fits is converted, and the rest is a TypeError. Pure.
 
-The columns of entire frames are converted natively and more strictly (_native/rows/arrow_rows). Unlike kudu-python,
-this never changes a value silently: a decimal keeps its value whatever its scale, or is rejected.
+The columns of entire frames are converted natively and more strictly (_native/rows/arrow_rows). As in kudu-python, an
+integer column drops a fraction, a date the time of day, and a VARCHAR what exceeds its length. Unlike there, a decimal
+column keeps a value whatever its scale, or rejects it.
 """
 from __future__ import annotations
 

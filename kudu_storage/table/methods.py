@@ -7,10 +7,10 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import FunctionType
-from typing import Any, Final, Generic, Literal, Protocol, Self, TypeVar
+from typing import Any, Final, Generic, Literal, NoReturn, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.errors import InvalidArgument, RowErrors
+from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
 from kudu_storage.table.operations import WriteOperation
@@ -65,6 +65,10 @@ class Scans(Generic[_AnyScanner]):
         if columns is not None:
             scanner.set_projected_column_names(columns)
         return scanner if limit is None else scanner.set_limit(limit)
+
+    def __contains__(self, item: object) -> NoReturn:
+        raise WrongType("a table does not support `in`, which could mean a row or a column",
+                        advice="table.contains(key), or `name in table.schema.names`")
 
 
 class TableReads(Scans[_Scanner]):

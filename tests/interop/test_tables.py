@@ -244,3 +244,37 @@ def test_the_quick_starts_program_runs_with_another_line_to_open_its_table(place
     else:
         exec(f"{line}\n{body}", names)
     assert capsys.readouterr().out == printed
+
+
+@on_every_table
+async def test_mistakes_are_rejected_with_advice(table):
+    with pytest.raises(InvalidArgument, match=r"contains\(key\)"):
+        _ = 1 in table.target
+    with pytest.raises(InvalidArgument, match="15min"):
+        await table.get(1, timeout="5m")
+
+
+@on_every_table
+async def test_only_the_asyncio_client_truncates_a_fraction(table):
+    await table.insert((3.0, "three", None))
+    if isinstance(table.target, aio.Table):
+        await table.upsert((3.9, "other", 1.5))
+        assert await table.rows() == [(3, "other", 1)]
+        return
+    for write, record in ((table.upsert, (3.9, "other")), (table.update, {"id": 3, "n": 1.5}), (table.delete, 3.9)):
+        with pytest.raises(InvalidArgument):
+            await write(record)
+    with pytest.raises(InvalidArgument):
+        async with table.atomic_batch() as batch:
+            batch.delete((3.9,))
+    assert await table.rows() == [(3, "three", None)]
+
+
+@on_every_table(with_kudu=False)
+async def test_an_increment_on_a_cluster_truncates_its_key_as_a_session_does(table):
+    await table.insert((3, "three", 0))
+    if isinstance(table.target, kudu.Table | aio.Table):
+        assert await table.increment(3.9, {"n": 1}) == {"n": 1}
+    else:
+        with pytest.raises(InvalidArgument):
+            await table.increment(3.9, {"n": 1})
