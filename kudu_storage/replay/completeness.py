@@ -84,7 +84,8 @@ def _missing_beginning(read: ReadReplica) -> Problem | None:
         return Problem("flushed_rowsets", None, None,
                        f"{why}: part of the tablet is in flushed stores ({len(read.report.flushed_rowsets)} rowsets); "
                        "only rows that the log fully determines are shown",
-                       "specify the data directories too, the server's --fs_data_dirs (data_dirs= in Python)")
+                       "specify the data directories too, the server's --fs_data_dirs (data_dirs= in Python); if they "
+                       "are lost or corrupt, use a backup or another replica")
     return None
 
 

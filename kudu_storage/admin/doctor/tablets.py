@@ -133,10 +133,11 @@ class _Doctor:
         if server is not None:
             steps.append(Step("If it is lost for good, make sure that it is stopped, and unregister it:", [
                 Command("tserver unregister", [self._masters, uuid], ["--force_unregister_live_tserver"])]))
+        when = f"once the lost server has been silent for {self._evidence.failed_after_s} s"
         if tablets and uuid in self._in_maintenance:
             steps.append(Step("Its replicas are not re-replicated until its maintenance mode ends:",
                               [self._exit_maintenance(uuid)]))
-        when = f"once the lost server has been silent for {self._evidence.failed_after_s} s"
+            when += " and has left maintenance mode"
         return Finding(cause, [*steps, *self._rereplication(tablets, when)])
 
     def _exit_maintenance(self, uuid: str) -> Command:

@@ -137,6 +137,7 @@ def quiescing(made):
     (Made().down("b", ServerHealth.WRONG_SERVER_UUID), "replaced by a server with another UUID"),
     (changed(Made(), lambda made: made.servers.pop("b")), "b (b:1) is not registered"),
     (changed(Made().down("b"), lambda made: made.survey.states.update(b="MAINTENANCE_MODE")), "exit_maintenance m:1 b"),
+    (changed(Made().down("b"), lambda made: made.survey.states.update(b="M")), "300 s and has left maintenance mode"),
     (changed(Made(voters="ab"), lambda made: made.survey.states.update(c="M", d="M")), "exit_maintenance m:1 d"),
     (Made("abc").down("b"), "table set_replication_factor m:1 t 1"),
     (Made(voters="ab"), "re-replicates 1 tablet by itself within seconds"),
