@@ -98,8 +98,8 @@ class Tablet:
     """A tablet's catalog entry, which determines `known` and `is_gone`, and what was reported of it in this term."""
 
     __slots__ = ("copying", "degraded_at", "disk_bytes", "entry", "failed", "id", "incoming", "is_gone", "known",
-                 "last_healthy_report", "not_running", "partition", "replicas", "row_count", "shunned", "table",
-                 "version")
+                 "last_healthy_report", "not_running", "partition", "replicas", "retried_at", "retry_pause_s",
+                 "row_count", "shunned", "table", "version")
 
     def __init__(self, tablet_id: bytes, table: Table, entry: pb.SysTabletsEntryPB) -> None:
         self.id, self.table, self.entry = tablet_id, table, entry
@@ -113,6 +113,7 @@ class Tablet:
         self.incoming = b""                 # the server that is being added
         self.failed = _NO_SERVERS           # servers that report their replica's failure
         self.shunned = _NO_SERVERS          # servers that failed to create or keep a replica
+        self.retried_at = self.retry_pause_s = 0.0      # when one of them last got a replica, and the backoff from then
         # Only the pages read the following.
         self.not_running = _NO_SERVERS      # servers that report their replica in another state than RUNNING
         self.copying = _NO_SERVERS          # those of them that are receiving a tablet copy

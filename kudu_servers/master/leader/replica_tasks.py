@@ -26,6 +26,7 @@ from kudu_servers.master.rules.placement import Candidate, Placer, shares_of
 from kudu_servers.master.rules.replication import ReportedReplica
 from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.tservers import TServers
+from kudu_storage.common.backoff import doubled_s
 from kudu_storage.former_names import logger_name
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.protos import pb
@@ -34,6 +35,8 @@ from kudu_storage.rpc.services import CallRefused
 _ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 # From about this age on, new replicas start elections by themselves. Requesting one later could depose their leader.
 _FIRST_ELECTION_S: Final = 0.08
+_RETRY_PAUSE_S_MIN, _RETRY_PAUSE_S_MAX = 0.1, 10.0
+_RETRY_FORGOTTEN_S: Final = 60.0
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -186,7 +189,10 @@ class ReplicaTasks:
             raise CallRefused("its leader is marked for replacement and has not stepped down yet")
 
     def _next_change(self, tablet: Tablet) -> dict[str, Any] | None:
-        """Return the ChangeConfigRequestPB fields for the tablet's next re-replication step, or None."""
+        """Return the ChangeConfigRequestPB fields for the tablet's next re-replication step, or None.
+
+        Raises CallRefused if that step has to wait.
+        """
         servers, factor = self._tservers.by_uuid, tablet.table.entry.num_replicas
         members = [servers[uuid] for uuid in tablet.known.members if uuid in servers]
         facts = replication.Facts(
@@ -207,6 +213,8 @@ class ReplicaTasks:
             return {"type": "REMOVE_PEER", "server": {"permanent_uuid": evicted}}
         if not spare or not replication.needs_another(replicas, factor, facts):
             return None
+        if spare[0] in tablet.shunned:
+            _back_off(tablet, spare[0])
         self._catalog.expect(tablet, spare[0])
         return {"type": "ADD_PEER", "server": {
             "permanent_uuid": spare[0], "member_type": "NON_VOTER", "attrs": {"promote": True},
@@ -230,3 +238,16 @@ class ReplicaTasks:
     def with_duplicates(self, tablet: Tablet, replicas: Sequence[ReportedReplica]) -> list[ReportedReplica]:
         """Return the replicas, with those marked that share a machine by the servers' latest registrations."""
         return replication.with_duplicates(replicas, tablet.known.leader, self._tservers.machines(tablet.known.members))
+
+
+def _back_off(tablet: Tablet, server: bytes) -> None:
+    """Raise CallRefused if it is too early to try a server again that has failed to keep a replica of the tablet.
+
+    Adding and evicting a replica that fails at once both succeed, so the task's own backoff would never begin.
+    """
+    elapsed_s = time.monotonic() - tablet.retried_at
+    if elapsed_s < tablet.retry_pause_s:
+        raise CallRefused(f"its replica on tablet server {printable(server)} has failed, and no other server is better")
+    last_pause_s = tablet.retry_pause_s if elapsed_s < _RETRY_FORGOTTEN_S else 0.0
+    tablet.retried_at = time.monotonic()
+    tablet.retry_pause_s = max(doubled_s(last_pause_s, _RETRY_PAUSE_S_MAX), _RETRY_PAUSE_S_MIN)

@@ -6,6 +6,7 @@ import errno
 import random
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -156,6 +157,33 @@ async def test_an_alteration_is_done_only_when_the_leader_has_applied_it(tmp_pat
         assert only_tablet(master).version == 0
         await leader.beat([report])
         await finished(caller, table, "Alter")
+
+
+@in_loop
+async def test_a_replica_that_keeps_failing_is_added_again_with_a_backoff(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        master = await stage.master()
+        servers = await stage.simulated(3)
+        await stage.caller(master).create("t")
+        tablet = only_tablet(master)
+        leader = servers[tablet.known.members[0]]
+        report, orders = await until(lambda: leader.replicas.get(tablet.id)), leader.orders["ChangeConfig"]
+        await leader.beat()
+        config, started_at = report.consensus_state.committed_config, time.monotonic()
+
+        async def next_order(kind: str) -> Any:
+            config.opid_index += 1
+            await leader.beat([report])
+            await until(lambda: orders)
+            assert orders[0].type == type(orders[0])(type=kind).type
+            return orders.pop()
+
+        for _ in range(4):
+            config.peers[2].health_report.overall_health = Health.FAILED_UNRECOVERABLE
+            await next_order("REMOVE_PEER")
+            del config.peers[2]
+            config.peers.append((await next_order("ADD_PEER")).server)
+        assert time.monotonic() - started_at >= 0.1 + 0.2 + 0.4
 
 
 @in_loop
