@@ -120,7 +120,7 @@ cdef class DriverBase(FastPathEntry):
 
     def _on_timer(self):
         self._timer = None
-        if self.may_offer(False) and self.fast_path.tick(self._now_us):
+        if self.may_offer(False) and not self._silent_peers() and self.fast_path.tick(self._now_us):
             self.perform_step(None, None)
         else:
             self.feed(Tick())
@@ -257,6 +257,11 @@ cdef class DriverBase(FastPathEntry):
             waiting = self._awaited[peer] = []
         if not waiting or self._now_us - <int64_t> waiting[len(waiting) - 1][1] > self._response_timeout_us // 8:
             waiting.append((seq, self._now_us))
+
+    cpdef list _silent_peers(self):
+        """Return the peers that have not responded to an RPC for an election timeout. The next Tick fails those RPCs."""
+        deadline_us = self._now_us - self._response_timeout_us
+        return [peer for peer, waiting in self._awaited.items() if waiting and waiting[0][1] < deadline_us]
 
     cpdef object _responded(self, peer, int64_t seq):
         cdef list waiting = self._awaited.get(peer)

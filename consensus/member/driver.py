@@ -236,7 +236,8 @@ class Driver(DriverBase):
                 if effects := raft.step(event, now_us, self._random.draw(), clock):  # type: ignore[arg-type]
                     self._perform_effects(effects, 0)
                 if kind is Tick:
-                    self._expire_rpcs()
+                    for peer in self._silent_peers():
+                        self._give_up(peer)
         except Exception as error:
             self.fail(error)
         finally:
@@ -375,13 +376,6 @@ class Driver(DriverBase):
         self.feed(Sent(to, r.seq, found.runs[-1].last, found.size_bytes))
 
     # -- missing responses ---------------------------------------------------------------------------------------------
-    def _expire_rpcs(self) -> None:
-        """Fail the RPCs that have had no response for an election timeout."""
-        deadline_us = self._now_us - self._response_timeout_us
-        for peer, waiting in self._awaited.items():
-            if waiting and waiting[0][1] < deadline_us:
-                self._give_up(peer)
-
     def _give_up(self, peer: str) -> None:
         waiting = self._awaited.get(peer)
         if waiting:

@@ -233,7 +233,7 @@ async def history(seed: int, directory: Path, with_fast_path: bool) -> tuple[dic
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, tries(16), 8))
+@pytest.mark.parametrize("first", range(0, tries(32), 8))
 def test_a_group_says_the_same_with_the_fast_path_and_without(first: int, tmp_path: Path) -> None:
     fast_path_steps = {True: 0, False: 0}
     for seed in range(first, first + 8):
