@@ -356,12 +356,11 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             tablet = cls(roots, superblock, leader, port, maintenance, maintained,
                          FileHolder(metadata, port.log, cmeta_of(files), blocks))
             if settings.in_background and not leader.is_read_only:
-                tablet._scheduler = process_scheduler()
-                if tablet._scheduler.policy.enabled:
+                scheduler = process_scheduler()
+                if scheduler.policy.enabled:
                     port.log._record_anchors()
-                    run_overdue_maintenance(port.log, maintenance, maintained, tablet._scheduler.policy)
-                tablet._scheduler.register(maintained)
-                leader.set_budget(SchedulerBudget(tablet._scheduler, maintained))
+                    run_overdue_maintenance(port.log, maintenance, maintained, scheduler.policy)
+                tablet._join_scheduler(scheduler)
             return tablet
         except BaseException:
             port.close()
@@ -413,6 +412,11 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                 sessions.end(may_raise=interrupt is None)
             if interrupt is not None:
                 raise interrupt
+
+    def _join_scheduler(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        scheduler.register(self._maintained)
+        self._leader.set_budget(SchedulerBudget(scheduler, self._maintained))
 
     def _leave_scheduler(self) -> None:
         if self._scheduler is not None:

@@ -4,7 +4,7 @@ O1  The owner is the holder of a lock on a file in the directory, so ownership e
 O2  The lock is released only after all that the owner opened is closed.
 O3  The locked file stays unless the owner closes without guests, and awaits none of the previous owner. So a new owner
     knows that guests may come back, and keeps the log's entries until they have had time to look up their writes and
-    to register their anchors.
+    to register their anchors. So does an owner that opens a failed tablet again.
 O4  The owner keeps itself reachable. It restores its socket and its locked file if they are removed, and gives the
     socket the directory's rights when those change.
 """
@@ -52,6 +52,7 @@ class Owner:
         self._lock = lock
         self._took_over_at = time.monotonic() if is_successor else None
         self._grace_until = 0.0
+        self._had_failure = False
         self._mutex = _thread.RLock()       # Guards what follows, and is held while a service opens or closes.
         self._services: dict[str, Service] = {}
         self._users: Counter[Service] = Counter()
@@ -137,8 +138,10 @@ class Owner:
                     error.advice = "close it where it was opened without shared=True"
                     raise
                 sleep(_POLL_S)
-        if self._took_over_at is not None:
-            anchor = service.log.anchors.register(service.log.first_index, "guests of the previous owner")
+        anchor = service.anchor_for_guests()
+        if self._took_over_at is None and not self._had_failure:
+            anchor.release()
+        else:
             self._grace_until = time.monotonic() + _GRACE_S
 
             def release() -> None:
@@ -159,6 +162,7 @@ class Owner:
     def _retire(self, service: Service) -> None:
         """Close a service that has failed or is unused. Its guests connect again. The caller holds the mutex."""
         del self._services[service.key]
+        self._had_failure |= service.has_failed
         _close_for_guests(service)
         for connection in tuple(service.connections):
             service.dismiss(connection)

@@ -10,6 +10,7 @@ from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Announce, Connection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed
+from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 
@@ -98,6 +99,10 @@ class Service:
 
     @classmethod
     def open(cls, directory: str, arguments: Arguments) -> Self:
+        raise NotImplementedError
+
+    def anchor_for_guests(self) -> Anchor:
+        """Return an anchor on the whole log, taken before background log GC could run. The owner must release it."""
         raise NotImplementedError
 
     def admit(self, arguments: Arguments) -> Arguments:

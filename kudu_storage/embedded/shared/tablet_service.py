@@ -43,8 +43,10 @@ from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
+from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.writes.sole_leader import FORMER_SCHEMAS_MAX, InFlight
 from kudu_storage.tablet.writes.staged_write import StagedWrite
+from kudu_storage.wal.anchors import Anchor
 
 # The methods of Tablet that a guest may call by name. All can be repeated.
 _QUICK_METHODS: Final = ("_estimate_rows", "_version_column", "stats")
@@ -53,6 +55,21 @@ _LOOKUPS: Final = ("contains", "get", "get_many")
 _QUICK_KEYS_MAX: Final = 100
 _PART_BYTES: Final = 2 * MIB
 _WITHDRAWAL_POLL_S: Final = 0.1
+
+
+class _ServedTablet(Tablet):
+    """Its log is anchored before the maintenance manager can run log GC (owner.O3)."""
+
+    _guests_anchor: Anchor | None = None
+
+    def _anchor_for_guests(self) -> Anchor:
+        if self._guests_anchor is None:
+            self._guests_anchor = self.log.anchors.register(self.log.first_index, "guests of the previous owner")
+        return self._guests_anchor
+
+    def _join_scheduler(self, scheduler: Scheduler) -> None:
+        self._anchor_for_guests()
+        super()._join_scheduler(scheduler)
 
 
 class TabletService(LogService):
@@ -87,8 +104,12 @@ class TabletService(LogService):
     def open(cls, directory: str, arguments: Arguments) -> Self:
         named = {name: value for name, value in arguments.items() if name not in ("ttl", "ttl_column_id")}
         check_owner(_roots(directory, arguments))
-        return cls(Tablet.create(directory, **named) if named.pop("must_create", False)
-                   else Tablet.open(directory, **named))
+        return cls(_ServedTablet.create(directory, **named) if named.pop("must_create", False)
+                   else _ServedTablet.open(directory, **named))
+
+    def anchor_for_guests(self) -> Anchor:
+        assert isinstance(self.tablet, _ServedTablet)
+        return self.tablet._anchor_for_guests()
 
     def admit(self, arguments: Arguments) -> Arguments:
         self.require_durability(arguments.get("durability", "fsync"))

@@ -83,7 +83,7 @@ USERS = pytest.mark.parametrize("user_type", [SharedLogUser, SharedTabletUser])
 
 
 @pytest.mark.parametrize("step", ["received", "announced", "written"])
-def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start, step):
+def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start, monkeypatch, step):
     def own():
         def announce(*arguments):
             if step != "received":
@@ -97,9 +97,16 @@ def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start,
             is_open.set()
             signal.pause()
 
-    is_open = FORK.Event()
+    def open_and_collect(*arguments):       # The maintenance manager may be this quick.
+        service = open_service(*arguments)
+        service.tablet.flush()
+        service.log.gc()
+        return service
+
+    is_open, open_service = FORK.Event(), TabletService.open
     owner = start(own)
     assert is_open.wait(WAIT_S)
+    monkeypatch.setattr(TabletService, "open", open_and_collect)
     user = SharedTabletUser(tmp_path)
     user.write(7)
     owner.join(WAIT_S)
