@@ -116,6 +116,12 @@ def test_any_bytes_are_read_or_refused(text: bytes, reader: Callable[[Schema], T
     assert looked.weigh([0, 0, 0]) in ("end", "fault") or isinstance(looked.weigh([0, 0, 0]), tuple)
 
 
+@pytest.mark.parametrize("bad_row", [b"a", b"a,b,c,d", b'a,b,"c', b"a,b,\xff"])
+def test_an_error_after_empty_lines_names_the_line_of_its_row(bad_row: bytes) -> None:
+    _, (_, line) = read(csv_reader(TEXTS), b"\n,,\r\n" + bad_row + b"\n")
+    assert line == 3
+
+
 PIECES = st.text(st.sampled_from('ab ,"\n\r\'=é'), max_size=8)
 
 

@@ -207,6 +207,7 @@ cdef class CsvRows(TextRows):
                     next_mark(&form.marks)
                     first += 1
         self.starts[row] = <uint32_t> (first - text)
+        self.next = self.starts[0]              # An error names the line of its row, not an empty one before it.
         self.found_end = self.starts[row]
         self.row_count = row
         if row:
