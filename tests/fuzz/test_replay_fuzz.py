@@ -60,6 +60,7 @@ class Target:
         data = self.wal.read_bytes()
         with open_segment(self.wal) as segment:
             offsets = [offset for chunk in segment.scan() for offset, _, _ in chunk.refs()]
+        self.boundaries = set(offsets)
         for offset in offsets:
             self.wal.write_bytes(data[:offset])
             cut = replay(self.root, self.tablet)
@@ -115,7 +116,9 @@ def test_flipped_bits_and_cuts_in_entries_give_no_wrong_row(case: str, server: s
         corrupted[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
         target.wal.write_bytes(corrupted)
         target.check()
-    for cut in rng.sample(range(len(data)), min(tries(40), len(data))):
+    # An open segment that is cut between two entries is a valid, shorter log.
+    cuts = [cut for cut in range(len(data)) if cut not in target.boundaries]
+    for cut in rng.sample(cuts, min(tries(40), len(cuts))):
         target.wal.write_bytes(data[:cut])
         target.check()
 

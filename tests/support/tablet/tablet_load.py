@@ -95,6 +95,7 @@ class LoadedTablet:
         self.peaks = Peaks()
         self.ran: dict[str, int] = {}
         self.quiet = False
+        self.while_compacting: Callable[[], None] = lambda: None        # It is called every second.
         self._rate = disk_bytes_a_second
         self._history_s = history_s
         self._budget_bytes = budget_bytes
@@ -220,6 +221,8 @@ class LoadedTablet:
         end = getattr(self, f"_{action.kind}")(action)
         for _ in range(round((plan.read_bytes + plan.write_bytes) / self._rate)):
             self.tick()
+            if not action.kind.startswith("flush"):
+                self.while_compacting()
         end()
         return True
 

@@ -9,9 +9,10 @@ from support.tablet.maintained import MIB
 from support.tablet.tablet_load import SEGMENT_BYTES, LoadedTablet
 
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
+from kudu_storage.tablet.maintenance.facts import MemoryFacts
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Policy
-from kudu_storage.tablet.scheduler import Scheduler
+from kudu_storage.tablet.scheduler import _ALL_BUT_FLUSHES, Scheduler
 
 HOUR_S = 3600
 BUDGET_BYTES = 64 * MIB
@@ -31,6 +32,12 @@ class LoadClock:
 
 
 def drive(tablet: LoadedTablet, seconds: float, *, maintain: bool = True) -> None:
+    def flush_under_pressure() -> None:
+        """Stands in for the scheduler's extra thread (S10)."""
+        if MemoryFacts(tablet.memory_bytes, BUDGET_BYTES).is_short:
+            scheduler._run_one(_ALL_BUT_FLUSHES)
+
+    tablet.while_compacting = flush_under_pressure
     scheduler = Scheduler(POLICY, memory_budget_bytes=BUDGET_BYTES, clock=LoadClock(tablet), dice=tablet.random.random)
     scheduler._start_threads = lambda: None  # type: ignore[method-assign]
     scheduler.register(tablet)
