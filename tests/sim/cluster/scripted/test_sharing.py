@@ -5,6 +5,7 @@ sharing/users.py has the processes' work, and sharing/history.py the checks.
 from __future__ import annotations
 
 import itertools
+import os
 import random
 import time
 
@@ -12,6 +13,7 @@ import pytest
 from support.effort import tries
 
 from kudu_storage import Log
+from kudu_storage.wal.shared.participants import status_of
 from sim.cluster.kernel import kernel
 from sim.cluster.local_cluster import Machines
 from sim.cluster.processes import wait_for_steps
@@ -129,12 +131,15 @@ def replace_owner_of_paused_guest(machine, rng):
     machine.expect_progress()
     owner = machine.owner()
     guest = rng.choice([process for process in machine.processes if process is not owner])
+    pid = guest.call(os.getpid)
     machine.at_a_step()
     note(f"{machine.processes[guest]} is paused")
     guest.set_paused(True)
+    # A log cannot be closed while a stopped process holds one of its locks.
+    close = machine.kill if pid in status_of(machine.path).holders.values() else machine.close
     for _ in range(rng.randint(1, 2)):
         time.sleep(rng.choice([0, 0.002]))
-        rng.choice([machine.kill, machine.kill, machine.close])(owner)
+        rng.choice([machine.kill, machine.kill, close])(owner)
         machine.start_missing()
         time.sleep(rng.uniform(0.2, 0.4) * GRACE_S)
         if (owner := machine.owner()) is None:
