@@ -56,6 +56,9 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
         _log.warning("tablet %s: %s", superblock.tablet_id, problem)
     metadata.note_log_ids(mrs_ids=[recovered.memrowset_id], dms_ids=dms_ids)
     metadata.note_column_ids([recovered.column_id])
+    metadata.note_column_ids(       # The deltas of dropped columns stay until a merge.
+        column_id for rowset in recovered.rowsets for file in (*rowset.undo_files, *rowset.redo_files)
+        if file.stats is not None for column_id in file.stats.update_counts)
     flushed = [with_store(rowset, metadata.take_delta_store_id(rowset.id)) for rowset in recovered.rowsets]
     view = View(recovered.layout, recovered.schema_version,
                 (MemStore(recovered.rows, metadata.take_mem_rowset_id()),)).with_rowsets(tuple(flushed))

@@ -316,10 +316,6 @@ class Maintenance:
     def _change_of(self, alterer: SchemaAlterer) -> SchemaChange | None:
         """Return the alterer's schema change, or None if it changes nothing. Raises InvalidArgument."""
         view = self._rows.view
-        # Deltas of dropped columns stay in files and in memory until a merge.
-        self._metadata.note_column_ids(
-            column_id for flushed in view.flushed for file in (*flushed.disk.undo_files, *flushed.disk.redo_files)
-            if file.stats is not None for column_id in file.stats.update_counts)
         schema = alterer.schema(view.schema, self._metadata.next_column_id)
         name = alterer.table_name if alterer.table_name != self._metadata.table_name else None
         config = altered_config(self.extra_config, schema, alterer._version_columns)

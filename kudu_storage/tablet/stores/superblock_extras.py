@@ -37,6 +37,14 @@ def store_generation(superblock: pb.TabletSuperBlockPB, log_needed_from: int) ->
     return extras.generation
 
 
+def store_next_column_id(superblock: pb.TabletSuperBlockPB, next_id: int) -> None:
+    """Keep the ids of dropped columns reserved, even when no file has them any more."""
+    if next_id > max((column.id for column in superblock.schema.columns), default=-1) + 1:
+        extras = extras_of(superblock)
+        extras.next_column_id = next_id
+        superblock.ParseFromString(extras.SerializeToString())
+
+
 def store_history(superblock: pb.TabletSuperBlockPB, mark: int, term_starts: Iterable[TermStart]) -> None:
     """Raise the history mark to `mark`, and add term starts. Most of those below the mark are dropped."""
     extras = extras_of(superblock)

@@ -12,7 +12,7 @@ from support.effort import tries
 from support.files.encryption import forget_keys
 from support.models.recovery_model import Life, Moment, rows_in
 
-from kudu_storage import rebuild
+from kudu_storage import Tablet, rebuild, schema_of
 from kudu_storage.errors import CorruptionError
 
 
@@ -142,3 +142,25 @@ def test_an_intact_tablet_is_rebuilt_as_far_back_as_its_history_goes(tmp_path: P
         # As in a snapshot scan, the rows have today's columns.
         assert found == {key: {name: row.get(name, life.added.get(name)) for name in ("id", "text", *life.added)}
                          for key, row in moment.rows.items()}
+
+
+def test_a_new_column_does_not_get_the_values_of_a_dropped_one_from_a_backup(tmp_path: Path) -> None:
+    live, options = tmp_path / "live", {"archive": tmp_path / "archive", "maintenance": "manual"}
+    with Tablet.create(live, schema_of({"id": "int64 key", "old": "int64"}), history_seconds=0, **options) as tablet:
+        tablet.insert((1, 7))
+        tablet.flush()
+        tablet.backup(tmp_path / "backup")
+        tablet.new_table_alterer().drop_column("old").alter()
+    with Tablet.open(live, **options) as tablet:        # Afterwards, none of its files has that column.
+        tablet.insert((0,))
+        tablet.insert((2,))
+        tablet.flush()
+        tablet.compact()
+        tablet.log.flush_archive()
+        tablet.log.gc()
+    with Tablet.open(live, **options) as tablet:
+        alterer = tablet.new_table_alterer()
+        alterer.add_column("new", "int64")
+        alterer.alter()
+    rebuild(tmp_path / "backup", tmp_path / "rebuilt", archive=options["archive"])
+    assert rows_in(tmp_path / "rebuilt", None)[1] == {"id": 1, "new": None}
