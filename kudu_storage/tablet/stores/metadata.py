@@ -3,8 +3,8 @@
 internals/tablet.C1 to internals/tablet.C8 hold here, and also:
 T1  `message` equals the last durable superblock. Only this object changes it.
 T2  Ids are never reused. New MemRowSet, rowset, delta store and column ids exceed all those in the superblock, and all
-    those noted from the retained log and the rowsets' deltas. The next column id is also stored, because a backup or a
-    change stream's consumer may still have the values of a dropped column.
+    those noted from the retained log and the rowsets' deltas. The next column and rowset ids are also stored,
+    because the log may be replayed on a backup that still has a dropped column or a deleted rowset.
 T3  Blocks that a superblock no longer references are listed in its `orphaned_blocks` before they are deleted, and
     removed from the list afterwards.
 T4  If it is unknown which superblock a power loss would leave, nothing more is deleted or replaced. `failed` gives the
@@ -37,7 +37,7 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.auto_increment import store_counter
 from kudu_storage.tablet.stores.lineage import TermStart
-from kudu_storage.tablet.stores.superblock_extras import extras_of, store_generation, store_history, store_next_column_id
+from kudu_storage.tablet.stores.superblock_extras import extras_of, store_generation, store_history
 
 
 # -- changes, as values ------------------------------------------------------------------------------------------------
@@ -255,8 +255,9 @@ class TabletMetadata:
         self._message = message
         self._failure: KuduStorageError | None = None
         self._next_mrs_id: int = max(message.last_durable_mrs_id, NOTHING_DURABLE) + 1
-        self._next_rowset_id: int = max((rowset.id for rowset in message.rowsets), default=-1) + 1
-        self._next_column_id: int = max(max(column_ids_of(message), default=-1) + 1, extras_of(message).next_column_id)
+        extras = extras_of(message)
+        self._next_rowset_id: int = max([extras.next_rowset_id, *(rowset.id + 1 for rowset in message.rowsets)])
+        self._next_column_id: int = max([extras.next_column_id, *(used + 1 for used in column_ids_of(message))])
         self._next_dms_ids: dict[int, int] = {rowset.id: rowset.last_durable_dms_id + 1 for rowset in message.rowsets}
         for block_id in named_block_ids(message):
             blocks.notify_block_id(block_id)
@@ -368,9 +369,9 @@ class TabletMetadata:
             changed = apply_change(self._message, change)
             if history is not None:
                 store_history(changed, *history)
-            if (link := self.log_link) is not None:     # Extras without a generation would look outdated (T6).
-                generation = store_generation(changed, link.needed_from(changed))
-                store_next_column_id(changed, self._next_column_id)
+            if (link := self.log_link) is not None:
+                generation = store_generation(changed, link.needed_from(changed), next_column_id=self._next_column_id,
+                                              next_rowset_id=self._next_rowset_id)
             data = container_bytes(TYPE, [serialize(changed)])
             inode = self._inode()
             created = () if transaction is None else transaction.commit()

@@ -28,21 +28,15 @@ def stored_term_starts(superblock: pb.TabletSuperBlockPB) -> list[TermStart]:
     return _term_starts(extras_of(superblock))
 
 
-def store_generation(superblock: pb.TabletSuperBlockPB, log_needed_from: int) -> int:
+def store_generation(superblock: pb.TabletSuperBlockPB, log_needed_from: int, *, next_column_id: int,
+                     next_rowset_id: int) -> int:
     """Count one more version of the superblock, and return that count. Its stores lack no change below the index."""
     extras = extras_of(superblock)
     extras.generation += 1
     extras.log_needed_from = log_needed_from
+    extras.next_column_id, extras.next_rowset_id = next_column_id, next_rowset_id
     superblock.ParseFromString(extras.SerializeToString())
     return extras.generation
-
-
-def store_next_column_id(superblock: pb.TabletSuperBlockPB, next_id: int) -> None:
-    """Keep the ids of dropped columns reserved, even when no file has them any more."""
-    if next_id > max((column.id for column in superblock.schema.columns), default=-1) + 1:
-        extras = extras_of(superblock)
-        extras.next_column_id = next_id
-        superblock.ParseFromString(extras.SerializeToString())
 
 
 def store_history(superblock: pb.TabletSuperBlockPB, mark: int, term_starts: Iterable[TermStart]) -> None:

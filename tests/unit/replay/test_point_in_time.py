@@ -164,3 +164,28 @@ def test_a_new_column_does_not_get_the_values_of_a_dropped_one_from_a_backup(tmp
         alterer.alter()
     rebuild(tmp_path / "backup", tmp_path / "rebuilt", archive=options["archive"])
     assert rows_in(tmp_path / "rebuilt", None)[1] == {"id": 1, "new": None}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(tries(6)))
+def test_a_tablet_is_rebuilt_that_was_emptied_after_its_backup(tmp_path: Path, seed: int) -> None:
+    life = Life.begin(tmp_path, seed)
+    with life.open() as tablet:
+        tablet.set_history_seconds(0)
+        life.run(tablet, 30)
+        tablet.flush()
+        life.collect(tablet)
+        life.back_up(tablet)
+        tablet.delete_where(tablet["id"] >= 0)
+        life.rows.clear()
+        tablet.flush()
+        tablet.compact()
+        assert not tablet.stats()["layout"]
+    with life.open() as tablet:         # Afterwards, none of its files names the rowsets of the backup.
+        life.write(tablet)
+        tablet.log.flush_archive()
+        tablet.log.gc()
+    with life.open() as tablet:
+        life.run(tablet, 40)
+    for backup in life.backups:
+        assert rebuilt_rows(life, backup, Moment(None, {}, []), life.archive) == life.rows
