@@ -39,6 +39,10 @@ def choose(roots: ServerRoots, tablet_id: str | None, table_name: str | None) ->
                 raise NotFound(f"no table {table_name!r} in this directory", path=str(roots.wal_root),
                                advice="one of " + ", ".join(names[:20]) if names else _MAKE_IT)
     if not found:
+        if (left := next(_without_metadata(roots), None)) is not None:
+            raise NotFound(f"no tablet in this directory, but a log of tablet {left.tablet_id} without its metadata",
+                           path=str(roots.wal_root),
+                           advice="fs_metadata_dir if the metadata is elsewhere, or `kudu-storage replay --rebuild`")
         raise NotFound("no tablet in this directory", path=str(roots.wal_root), advice=_MAKE_IT)
     if len(found) > 1:
         raise InvalidArgument(f"this directory holds {len(found)} tablets", path=str(roots.wal_root),

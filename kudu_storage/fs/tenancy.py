@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import _thread
 import contextlib
+import functools
 import os
 from collections.abc import Sequence
 from typing import Final
@@ -27,7 +28,7 @@ from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, KuduStorageError
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, DataDirectory
-from kudu_storage.fs.named_blocks import needed_elsewhere, read_named_blocks
+from kudu_storage.fs.named_blocks import NamedBlocks, needed_elsewhere, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.process.forks import after_fork_in_child
 
@@ -47,11 +48,13 @@ class _OpenFileSystem:
         self.is_closing = False                 # the last tenant has left
         self.closed = StepEvent()         # and the directories are free again
         self.changing = StepLock("adding a tablet to the file system", held_long=True)
-        self.blocks = open_block_manager(roots.data_roots, disk=disk)
+        named = functools.cache(lambda: _named_blocks(roots))
+        self.blocks = open_block_manager(roots.data_roots, disk=disk,
+                                         needed=lambda: (named() or NamedBlocks()).tablet_of)
         try:
             self.directories: Sequence[DataDirectory] = self.blocks.directories.all
             self.identities = frozenset(_identity_of(os.fstat(d.lock_fd)) for d in self.directories if d.lock_fd >= 0)
-            self.garbage = _garbage(roots, self.blocks)
+            self.garbage = _garbage(roots, self.blocks, named())
             _log_corruption(self.blocks)
         except BaseException:
             self.blocks.close()
@@ -171,12 +174,17 @@ def _identity_of(found: os.stat_result) -> _Identity:
     return found.st_dev, found.st_ino
 
 
-def _garbage(roots: ServerRoots, blocks: BlockManager) -> tuple[int, ...]:
+def _named_blocks(roots: ServerRoots) -> NamedBlocks | None:
+    try:
+        return read_named_blocks(roots.metadata_root)
+    except KuduStorageError:
+        return None
+
+
+def _garbage(roots: ServerRoots, blocks: BlockManager, named: NamedBlocks | None) -> tuple[int, ...]:
     """Return the blocks that a crash left (S3), and reserve all ids that superblocks reference (blocks/manager.B5)."""
     noted = blocks.note_unfinished(roots.metadata_root)
-    try:
-        named = read_named_blocks(roots.metadata_root)
-    except KuduStorageError:
+    if named is None:
         return ()
     blocks.notify_block_id(max(named.named, default=0))
     try:
@@ -202,7 +210,7 @@ def _log_corruption(blocks: BlockManager) -> None:
     for entry in blocks.report.damaged:
         _logger.warning("%s: corruption in the metadata of a log block container (%s); tablets with missing blocks "
                         "will fail to open, and other tablets are not affected. kudu-storage fs check lists them",
-                        entry.container, entry.error)
+                        entry.container, str(entry.error))      # A handler that keeps records would keep its frames.
 
 
 def _forget_parent() -> None:

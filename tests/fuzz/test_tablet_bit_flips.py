@@ -63,7 +63,7 @@ class Judge:
     def is_named(self, text: str) -> bool:
         marks = {mark for name in self.names for mark in (Path(name).name, Path(name).stem)}
         if any(name.startswith("data/") for name in self.names):
-            marks.add("no block ")      # a container's records end before its
+            marks.add("/data: block ")      # If a container's records were cut short, none is known to have had it.
         if any("wal-" in name or "index." in name for name in self.names):
             marks |= {f"wals/{self.sound.tablet_id}", "segment wal-"}
         return any(mark in text for mark in marks)
@@ -287,3 +287,13 @@ def test_larger_corruption_is_reported_or_harmless(damage: Callable[[Files, Path
         with noted(f"{damage.__name__} {number}: {', '.join(sorted(names))}"):
             judge.judge(names, thorough=number % 2 == 0)
     print(damage.__name__, kind, killed, dict(judge.fates))
+
+
+def test_blocks_are_back_once_their_truncated_records_are_restored(directory: Path) -> None:
+    sound = make("simple", SEED, killed=False)
+    sound.files.write(directory)
+    [name] = (name for name in sound.files.content if name.endswith(".metadata"))
+    os.truncate(directory / name, len(sound.files.content[name]) - 500)
+    judge = Judge(sound, directory)
+    judge.judge({name}, thorough=True)
+    assert judge.fates["named"]

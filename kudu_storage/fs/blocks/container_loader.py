@@ -200,19 +200,22 @@ def _examine(container: Container, loaded: Loaded, options: BlockOptions) -> Non
 
 
 # -- repairing ---------------------------------------------------------------------------------------------------------
-def repair(loaded: Loaded, options: BlockOptions, id_max: int) -> None:
-    """Repair a locked directory. `id_max` is the highest id in any container.
-
-    Raises DirectoryFailed, or DiskError if a torn record cannot be truncated. Lack of space only postpones a repair.
-    """
-    directory = loaded.directory
+def cut_torn_records(loaded: Loaded) -> None:
+    """Truncate the torn tails of a locked directory's metadata files. Raises DirectoryFailed, DiskError."""
     for container in _sound(loaded):
         if container.path in loaded.partial:
             with container.open_records(to_append=False) as fd:
                 container.cut_records(fd)
             loaded.partial[container.path].repaired = True
+
+
+def free_space(loaded: Loaded, options: BlockOptions, id_max: int) -> None:
+    """Free what no live block of a locked directory needs. `id_max` is the highest id in any container.
+
+    Raises DirectoryFailed. Lack of space only postpones a part of the work.
+    """
     for entry in loaded.incomplete:
-        Container(directory, os.path.basename(entry.container), loaded.disk).remove_files()
+        Container(loaded.directory, os.path.basename(entry.container), loaded.disk).remove_files()
         entry.repaired = True
     for container in _sound(loaded):
         if not is_full(container, options):

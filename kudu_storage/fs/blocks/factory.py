@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.base.disk import Disk
@@ -18,14 +18,15 @@ __all__ = ["BlockOptions", "open_block_manager"]
 
 
 def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_only: bool = False,
-                       options: BlockOptions | None = None, disk: Disk | None = None
-                       ) -> LogBlockManager | FileBlockManager:
+                       options: BlockOptions | None = None, disk: Disk | None = None,
+                       needed: Callable[[], Iterable[int]] = tuple) -> LogBlockManager | FileBlockManager:
     """Open the data directories in these roots (the values of --fs_data_dirs).
 
     Args:
         read_only: Write nothing and take no lock, which also works while a server is running there.
         options: The settings of the log block manager.
         disk: The Disk that all writes go through.
+        needed: Returns the ids of the blocks that tablets need, once the directories are locked (log_manager.L7).
 
     Corrupt records lose only their own blocks, and are listed in the manager's report. Raises NotFound, DirectoryFailed
     if all directories failed, DirectoryLocked, Unsupported, CorruptionError (an instance file), DiskError,
@@ -43,7 +44,7 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
         if directories.dir_type == LOG:
             from kudu_storage.fs.blocks.log_manager import LogBlockManager
 
-            return LogBlockManager.open(directories, options or BlockOptions())
+            return LogBlockManager.open(directories, options or BlockOptions(), needed())
         from kudu_storage.fs.blocks.file_manager import FileBlockManager
 
         return FileBlockManager.open(directories)

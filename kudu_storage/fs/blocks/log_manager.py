@@ -14,6 +14,8 @@ L5  The container that alone records the highest id ever used is not removed (bl
     duplicated when it comes back.
 L6  A container with corrupt records accepts no blocks, and none of its blocks is deleted. New ids then also start far
     above the known ones, because a lost record may have had a higher id.
+L7  If a block that a tablet needs is missing for no other reason, a metadata file may have lost its end. Opening then
+    neither frees nor reuses the space of any container, so that the block is back once that file is restored.
 """
 from __future__ import annotations
 
@@ -39,7 +41,15 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.blocks.container import Container
-from kudu_storage.fs.blocks.container_loader import Loaded, is_full, load_directory, merge, repair, wants_compaction
+from kudu_storage.fs.blocks.container_loader import (
+    Loaded,
+    cut_torn_records,
+    free_space,
+    is_full,
+    load_directory,
+    merge,
+    wants_compaction,
+)
 from kudu_storage.fs.blocks.directories import DataDirectories, DataDirectory
 from kudu_storage.fs.blocks.manager import BlockState, BlockTransaction, ReadableBlock, WritableBlock
 from kudu_storage.fs.blocks.open_files import OpenFiles
@@ -209,7 +219,7 @@ class LogBlockManager(BlockStore):
 
     # -- opening -------------------------------------------------------------------------------------------------------
     @classmethod
-    def open(cls, directories: DataDirectories, options: BlockOptions) -> LogBlockManager:
+    def open(cls, directories: DataDirectories, options: BlockOptions, needed: Iterable[int] = ()) -> LogBlockManager:
         """Load all containers, and repair them unless read-only. Corruption is listed in the report (L6).
 
         Raises DirectoryFailed if all directories failed, DiskError.
@@ -227,15 +237,18 @@ class LogBlockManager(BlockStore):
             part.malformed += manager._adopt(container)
         for part in loaded:
             merge(manager.report, part, options)
-        if len(loaded) < directories.count or manager.corrupt_containers():
+        is_incomplete = len(loaded) < directories.count or bool(manager.corrupt_containers())
+        lacks_records = not is_incomplete and any(block_id not in manager._blocks for block_id in needed)       # L7
+        if is_incomplete or lacks_records:
             manager._next_id += _IDS_UNKNOWN
         if not directories.read_only:
             for part in loaded:
-                manager._repair(part)
-        manager._offer_containers()
+                manager._repair(part, frees_space=not lacks_records)
+        if not lacks_records:
+            manager._offer_containers()
         return manager
 
-    def _repair(self, part: Loaded) -> None:
+    def _repair(self, part: Loaded, *, frees_space: bool) -> None:
         before = list(part.containers)
         with contextlib.suppress(DirectoryFailed):
             try:
@@ -243,7 +256,9 @@ class LogBlockManager(BlockStore):
                 self._disk.sync_dir(str(part.directory.path))
             except DiskError as error:
                 raise part.directory.classify(error) from error
-            repair(part, self.options, self._id_recorded_max)
+            cut_torn_records(part)
+            if frees_space:
+                free_space(part, self.options, self._id_recorded_max)
         for container in before:
             if container not in part.containers:
                 del self._containers[container.path]
