@@ -3,8 +3,9 @@
 Such timestamps cannot be taken back. The peers of a replicated tablet reject them, but a tablet with one replica has no
 peers: its log would keep them after the clock is corrected, and clients would propagate them to servers that reject
 them. So the server compares its clock with the masters' before it opens a replica, and repeatedly while its hybrid
-clock is held back (hybrid_clock.H7). If no master responds in time, a server with such a tablet goes on from its last
-timestamp until one does: timestamps that are too early catch up in one step.
+clock is held back (hybrid_clock.H7). If no master responds in time, the server goes on from its last timestamp until
+one does: timestamps that are too early catch up in one step. It does so even without such a tablet, because one
+snapshot scan would leave its hybrid clock in the future.
 
 May not touch: files. Runs on the event loop.
 """
@@ -42,17 +43,17 @@ class ClockCheck:
     async def compare_at_start(self, *, has_sole_voter: bool) -> None:
         """Wait for a master if there is a tablet with one replica, and time seems to have passed since the last run."""
         loop = asyncio.get_running_loop()
-        must_wait = self._masters and has_sole_voter and self._clock.is_ahead_of(to_micros(self._clock.latest))
-        deadline = loop.time() + (_MASTERS_START_S if must_wait else 0)
+        is_doubtful = self._masters and self._clock.is_ahead_of(to_micros(self._clock.latest))
+        deadline = loop.time() + (_MASTERS_START_S if is_doubtful and has_sole_voter else 0)
         while not await self._compare() and loop.time() < deadline:
             await asyncio.sleep(_RETRY_S)
-        if not must_wait or self._has_compared:
+        if not is_doubtful or self._has_compared:
             return
         if self._clock.latest:
             self._clock.hold_at_latest()
             _log.warning("no master has responded, so timestamps go on from the last run's until another server "
                          "confirms this machine's clock")
-        else:       # the previous server was not one of ours, or has assigned no timestamp
+        elif has_sole_voter:        # the previous server was not one of ours, or has assigned no timestamp
             _log.warning("no master has responded, so this server trusts its own clock; if it is ahead, writes to "
                          "single-replica tablets will be stored with future timestamps")
 

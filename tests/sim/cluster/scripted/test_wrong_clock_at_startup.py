@@ -1,11 +1,13 @@
-"""A tablet server with a one-replica tablet starts while no master runs, so that nothing confirms its clock."""
+"""A tablet server starts while no master runs, so that nothing confirms its clock."""
 from __future__ import annotations
 
 import time
 
 import pytest
+from support.commands import run_ours
 from support.servers.both_engines import wait_for_ksck
 from support.servers.ranged_tables import create_ranged, keys_of, write_keys
+from support.waiting import wait_until
 
 from kudu_storage.common.hybrid_time import to_micros
 from sim.cluster.local_cluster import SimulatedCluster
@@ -35,3 +37,15 @@ def test_its_writes_get_no_timestamps_of_the_future(cluster, client, is_correcte
     server.host.set_clock_error(0)
     wait_for_ksck(cluster)
     assert keys_of(table) == [1, 2, 3] and table.count() == 3
+
+
+@pytest.mark.slow
+def test_its_clock_is_held_back_without_a_single_replica_tablet_too(cluster, client):
+    master, server = cluster.servers
+    write_keys(create_ranged(client, "t", [(0, 10)], replicas=1), [1])
+    client.delete_table("t")
+    wait_until(lambda: "Tablet id" not in run_ours("remote_replica", "list", server.address).stdout)
+    cluster.kill(master, server)
+    server.host.set_clock_error(3600)
+    cluster.restart(server)
+    assert to_micros(int(run_ours("tserver", "timestamp", server.address).stdout)) / 1e6 < time.time() + 10
