@@ -28,7 +28,7 @@ NEED_SERVERS = (
                                                    "SchemaChanged.schema[]", "Upserted.rows()")),
     *(f"kudu_storage.client.{name}." for name in ("Table.changes()", "Table.get()", "Table.to_arrow()",
                                                   "Table.upsert_arrow()", "Table[]", "aio.Table.changes()")),
-    "consensus.StateMachine.apply(op).",
+    "consensus.StateMachine.apply(op).", "consensus.connect().",
 )
 
 
@@ -47,7 +47,7 @@ def assert_all_hold(script: Path, *arguments: str, directory: Path) -> None:
 
 
 def test_every_release_has_an_interface_and_stored_data() -> None:
-    assert RELEASES[:4] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0"]
+    assert RELEASES[:5] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"]
     assert sorted({archive.partition("/")[0] for archive in ARCHIVES}) == RELEASES
     assert {path.name for path in HERE.glob("*/stored/*.json")} == {f"{Path(name).name}.json" for name in ARCHIVES}
 
