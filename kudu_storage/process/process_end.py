@@ -4,8 +4,9 @@ X1  Nothing is closed or abandoned until all of the program's `atexit` functions
     registered. They may still write and flush.
 X2  Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
     finalizers remove still exist.
-X3  A forked worker of `multiprocessing` runs no `atexit` function. Its sessions end, and its logs are flushed, when its
-    last thread has ended. A child of Celery's pool does not even wait for threads; both are flushed at its last signal.
+X3  A forked worker of `multiprocessing` runs none of its parent's `atexit` functions, and its own only since Python
+    3.13. Its sessions end, and its logs are flushed, after those and after its last thread. A child of Celery's pool
+    does not even wait for threads; both are flushed at its last signal.
 X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
     because they may use objects that are newer than themselves.
 """
@@ -69,13 +70,16 @@ def _call_each(functions: Iterable[Callable[[], None]]) -> None:
 
 
 class _AtExit:
-    """`atexit` calls this in order (X2), and drops it after it has called all functions (X1)."""
+    """`atexit` calls this in order (X2). It drops it after it has called all functions, and that calls `end` (X1)."""
 
     # Not set before the call: atexit._clear() drops the object too, in a process that is only beginning.
     _when_dropped: ClassVar[weakref.ref[_AtExit]]
 
+    def __init__(self, end: Callable[[object], None]) -> None:
+        self._end = end
+
     def __call__(self) -> None:
-        _AtExit._when_dropped = weakref.ref(self, _end_process)
+        _AtExit._when_dropped = weakref.ref(self, self._end)
         _call_each(_flushes)
 
 
@@ -83,6 +87,10 @@ def _end_process(_: object) -> None:
     _call_each(_endings)
     newest_first = list(_finalizers)[::-1]
     _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
+
+
+def _end_worker(_: object = None) -> None:
+    _call_each([*_endings, *_worker_flushes])
 
 
 def _other_threads() -> list[threading.Thread]:
@@ -94,16 +102,19 @@ def _other_threads() -> list[threading.Thread]:
 def _end_after_other_threads() -> None:
     while others := _other_threads():
         others[0].join()
-    _call_each([*_endings, *_worker_flushes])
+    _end_worker()
 
 
-def _end_worker() -> None:
+def _schedule_worker_end() -> None:
     """The main thread has ended (X3). It must not wait here: thread pools are told to end by hooks like this one."""
     multiprocessing = sys.modules.get("multiprocessing")
     if multiprocessing is None or multiprocessing.parent_process() is None \
             or multiprocessing.get_start_method(allow_none=True) == "spawn":
         return
-    if _other_threads():
+    if sys.version_info >= (3, 13):
+        if _registered() is None:       # It was the parent's, so the worker has dropped it.
+            atexit.register(_AtExit(_end_worker))
+    elif _other_threads():
         threading.Thread(target=_end_after_other_threads, name="kudu-storage-exit", daemon=False).start()
     else:
         _end_after_other_threads()
@@ -122,8 +133,8 @@ def _watch_celery_child() -> None:
 
 # The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).
 weakref.finalize(_AtExit, int)
-atexit.register(_AtExit())
+_registered = weakref.ref(atexit.register(_AtExit(_end_process)))
 _watch_celery_child()
 after_fork_in_child(_watch_celery_child)
 with suppress(RuntimeError):        # this module was imported while the process ends
-    threading._register_atexit(_end_worker)     # type: ignore[attr-defined]
+    threading._register_atexit(_schedule_worker_end)     # type: ignore[attr-defined]
