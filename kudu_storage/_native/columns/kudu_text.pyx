@@ -101,13 +101,21 @@ cdef void put_text(ByteBuffer* out, const uint8_t* data, size_t size, bint is_bi
 
 # -- numbers -----------------------------------------------------------------------------------------------------------
 cdef int real_text(double value, int digits, char* text) noexcept nogil:
-    """As printf's %g, with a point whatever the locale has."""
-    cdef int size = snprintf(text, NUMBER_BYTES_MAX, b"%.*g", digits, value)
-    cdef int i
+    """As printf's %g. The decimal separator is the locale's, which strtod() expects."""
+    return snprintf(text, NUMBER_BYTES_MAX, b"%.*g", digits, value)
+
+
+cdef int use_decimal_point(char* text, int size) noexcept nogil:
+    """Replace the locale's separator, which is a comma or a character of several bytes. Returns the new size."""
+    cdef int i, kept = 0
     for i in range(size):
-        if text[i] == c',':
-            text[i] = c'.'
-    return size
+        if text[i] != c',' and <unsigned char> text[i] < 0x80:
+            text[kept] = text[i]
+            kept += 1
+        elif text[kept - 1] != c'.':        # A digit comes before any separator.
+            text[kept] = c'.'
+            kept += 1
+    return kept
 
 
 cdef void put_real(ByteBuffer* out, double value, bint is_single) noexcept nogil:
@@ -123,7 +131,7 @@ cdef void put_real(ByteBuffer* out, double value, bint is_single) noexcept nogil
             size = real_text(value, 8, text)
     elif strtod(text, NULL) != value:
         size = real_text(value, 17, text)
-    put(out, text, <size_t> size)
+    put(out, text, <size_t> use_decimal_point(text, size))
 
 
 cdef void put_decimal(ByteBuffer* out, const uint8_t* cell, uint32_t width) noexcept nogil:

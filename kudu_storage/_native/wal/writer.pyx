@@ -9,7 +9,7 @@ from libc.errno cimport EDQUOT, EMFILE, ENFILE, ENOMEM, ENOSPC
 from libc.stddef cimport size_t
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcpy, strerror
+from libc.string cimport memcpy
 
 from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
@@ -41,6 +41,7 @@ from kudu_storage._native.base.posix cimport (
 )
 from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
 
+import os
 import sys
 
 from kudu_storage._native.encoding import codec as _codec
@@ -199,10 +200,6 @@ cdef class Append:
 
 cdef object _no_token():
     return InvalidArgument("this token belongs to no log", advice="tokens are made by append()")
-
-
-cdef str _words(int error):
-    return (<bytes> strerror(error)).decode("ascii", "replace")
 
 
 cdef object _older_term(int64_t term, int64_t former):
@@ -688,10 +685,10 @@ cdef class LogWriter:
         advice = "reopen the log to recover what is on disk"
         if self.core.sharing.page != NULL and number == 0:
             number, advice = kudu_load(&self.core.sharing.page.failure_errno), "call it again; a shared log recovers by itself"
-        error = LogPoisoned(f"{what}: {_words(number)}", path=self.path,
+        error = LogPoisoned(f"{what}: {os.strerror(number)}", path=self.path,
                             intact=f"everything up to index {self.core.durable_index} is in the log", advice=advice)
         if number:
-            error.__cause__ = OSError(number, _words(number))
+            error.__cause__ = OSError(number, os.strerror(number))
         return error
 
     def poison(self, int error):
@@ -789,7 +786,8 @@ cdef class LogWriter:
         if status < 0 and status != -ENOSPC and status != -EDQUOT:
             raise self._loss(-status, f"the footer of segment {sequence}", None, None)
         if status < 0:
-            raise NoSpace(f"no space to close segment {sequence}: {_words(-status)}", path=self.path, advice="free space")
+            raise NoSpace(f"no space to close segment {sequence}: {os.strerror(-status)}", path=self.path,
+                          advice="free space")
         return status == 0
 
     @property
@@ -862,12 +860,12 @@ cdef class LogWriter:
             return OutOfMemory(f"not enough memory to write {what}", path=self.path, intact=intact,
                                advice=f"free memory and {advice}")
         if error == ENOSPC or error == EDQUOT:
-            return NoSpace(f"no space for {what}: {_words(error)}", path=self.path, intact=intact,
+            return NoSpace(f"no space for {what}: {os.strerror(error)}", path=self.path, intact=intact,
                            advice=f"free space and {advice}")
         failure = LogPoisoned(f"{what} may or may not be in the log: {(<bytes> self.core.poison_what).decode()}: "
-                              f"{_words(error)}", path=self.path, intact=intact,
+                              f"{os.strerror(error)}", path=self.path, intact=intact,
                               advice="check what the log has; a shared log recovers by itself")
-        failure.__cause__ = OSError(error, _words(error))
+        failure.__cause__ = OSError(error, os.strerror(error))
         return failure
 
     def wait_written(self, int64_t index, timeout=None):

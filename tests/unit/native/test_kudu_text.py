@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import locale
 import struct
+import subprocess
 
 import pytest
 from hypothesis import given
@@ -83,19 +84,20 @@ def test_pieces_hold_whole_rows() -> None:
         next(kudu_text_pieces(block, 0))
 
 
-def test_numbers_have_a_point_in_every_locale() -> None:
-    before = locale.setlocale(locale.LC_NUMERIC)
-    comma = next((name for name in ("de_DE.UTF-8", "fr_FR.UTF-8", "de_DE") if _has(name)), None)
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["de_DE", "ps_AF"])
+def test_numbers_have_a_point_in_every_locale(name, tmp_path, monkeypatch) -> None:
     try:
-        cells = [struct.pack("<d", value) for value in (1.5, 0.1, 1e300)]
-        assert lines(block_of("DOUBLE", cells)) == ["(double c=1.5)", "(double c=0.1)", "(double c=1e+300)"], comma
-    finally:
-        locale.setlocale(locale.LC_NUMERIC, before)
-
-
-def _has(name: str) -> bool:
+        subprocess.run(["localedef", "-i", name, "-f", "UTF-8", tmp_path / name], check=True, capture_output=True)
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip("needs localedef and the definitions of locales")
+    monkeypatch.setenv("LOCPATH", str(tmp_path))
+    before = locale.setlocale(locale.LC_NUMERIC)
     try:
         locale.setlocale(locale.LC_NUMERIC, name)
-    except locale.Error:
-        return False
-    return True
+        assert locale.localeconv()["decimal_point"] != "."
+        cells = [struct.pack("<d", value) for value in (-1.5, 0.1, 1e300)]
+        assert lines(block_of("DOUBLE", cells)) == ["(double c=-1.5)", "(double c=0.1)", "(double c=1e+300)"]
+        assert lines(block_of("FLOAT", [struct.pack("<f", 0.3)])) == ["(float c=0.3)"]
+    finally:
+        locale.setlocale(locale.LC_NUMERIC, before)
