@@ -63,6 +63,14 @@ def parse_key(data: bytes, source: str) -> bytes:
             return bytes.fromhex(text)
         # The padding tells base64 from a hexadecimal key that was cut short.
         if re.fullmatch("[0-9A-Za-z+/_-]{43}=", text):
-            return base64.urlsafe_b64decode(text)
+            return from_base64(text)
     raise InvalidArgument(f"{source} must hold only {_FORM}{'' if data else ', but it is empty'}",
                           advice="openssl rand -hex 32 for a new key")
+
+
+def from_base64(text: str) -> bytes:
+    """Decode the standard or the URL-safe alphabet, with or without padding. Raises ValueError.
+
+    Since Python 3.15, `urlsafe_b64decode()` warns that it is going to discard "+" and "/".
+    """
+    return base64.b64decode((text + "==").replace("-", "+").replace("_", "/"))

@@ -16,6 +16,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument, KerberosUnavailable, MissingKey
 from kudu_storage.fs.files.key_providers import CLUSTER_KEY_VERSION, DEFAULT_VERSION, WrappedKey
+from kudu_storage.keys.key_text import from_base64
 from kudu_storage.rpc.negotiation.keytab import Keytab, kerberos_package, kerberos_text
 
 _TIMEOUT_S: Final = 30
@@ -37,7 +38,7 @@ class KmsProvider:
     def generate(self) -> WrappedKey:
         path = f"/v1/key/{quote(self._key_name, safe='')}/_eek?eek_op=generate&num_keys=1"
         return self._call("generate", path, None, lambda keys: WrappedKey(
-            _decode_key(keys[0]["encryptedKeyVersion"]["material"]), _decode(keys[0]["iv"]),
+            _decode_key(keys[0]["encryptedKeyVersion"]["material"]), from_base64(keys[0]["iv"]),
             str(keys[0]["versionName"])))
 
     def unwrap(self, wrapped: WrappedKey) -> bytes | None:
@@ -95,11 +96,7 @@ def _encode(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def _decode(text: str) -> bytes:
-    return base64.urlsafe_b64decode(text + "==")
-
-
 def _decode_key(text: str) -> bytes:
-    if len(key := _decode(text)) < 16:
+    if len(key := from_base64(text)) < 16:
         raise ValueError("too short for a key")
     return key
