@@ -127,7 +127,9 @@ def new_consensus_metadata(term: int, opid_index: int, peers: Sequence[Peer]) ->
 
 def back_up(path: str | os.PathLike[str], *, disk: Disk | None = None) -> str:
     """Durably copy the file, even a corrupt one, and return the copy's path. Raises DiskError."""
-    copy = f"{os.fspath(path)}.pre_rewrite.{time.time_ns() // 1000}"
+    micros = time.time_ns() // 1000
+    while os.path.lexists(copy := f"{os.fspath(path)}.pre_rewrite.{micros}"):       # A clock can repeat a time.
+        micros += 1
     try:
         data = Path(path).read_bytes()
     except OSError as error:

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from typing import NamedTuple
 
 import pytest
@@ -105,7 +106,8 @@ def test_a_corrupt_superblock_is_deleted_only_with_clean_unsafe(server):
     assert server.roots.tablets() == []
 
 
-def test_new_consensus_metadata_has_no_vote_and_the_old_file_is_kept(server):
+def test_new_consensus_metadata_has_no_vote_and_the_old_file_is_kept(server, monkeypatch):
+    monkeypatch.setattr(time, "time_ns", lambda: 1_700_000_000 * 10**9)     # Both copies are made at the same time.
     succeeds("local_replica", "cmeta", "set_term", server.tablet, "7", server.flag)
     found = read_consensus_metadata(server.cmeta)
     assert (found.current_term, found.voted_for, len(found.peers)) == (7, None, 1)
