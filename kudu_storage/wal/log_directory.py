@@ -110,6 +110,9 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
         fcntl.flock(lock.fd, kind | fcntl.LOCK_NB)
         if kind == fcntl.LOCK_EX and _is_shared(directory):
             raise lock_was_removed(directory)
+        if not os.access(directory, os.W_OK, effective_ids=True):       # The next segment would poison the log.
+            raise DiskError("cannot create segments in the log's directory: Permission denied", path=directory,
+                            advice="write permission for the directory, or read_only=True")
         if not there:
             disk.sync_dir(directory)
     except BaseException as error:

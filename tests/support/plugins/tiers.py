@@ -6,6 +6,7 @@
 """
 from __future__ import annotations
 
+import os
 import re
 from collections import defaultdict
 from collections.abc import Generator, Iterator
@@ -22,6 +23,8 @@ MARKERS = {
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
     "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",
     "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
+    "as_root": "skipped for other users; it must be in the full tier, which .ci/run runs as the user who started it",
+    "not_as_root": "skipped for root; it must be in the first tier, which .ci/run runs as an ordinary user",
 }
 # The markers that all tests in a directory have. Scripted tests start their own simulations, from one worker.
 DIRECTORY_MARKERS = {
@@ -71,11 +74,22 @@ def _sample_cases(items: list[pytest.Item]) -> None:
             item.add_marker("slow")
 
 
+def _skip_for_other_users(item: pytest.Item) -> None:
+    """A test that needs one kind of user must be in the tier that the checks run as that user."""
+    for marker, needs_root in ("as_root", True), ("not_as_root", False):
+        if item.get_closest_marker(marker):
+            if not _runs(item, is_full=needs_root):
+                raise pytest.UsageError(f"{item.nodeid} has the marker {marker}: {MARKERS[marker]}")
+            if needs_root != (os.geteuid() == 0):
+                item.add_marker(pytest.mark.skip("needs root" if needs_root else "permissions do not bind root"))
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if not (config.option.full or config.option.all_cases):
         _sample_cases(items)
     kept, left_out = [], []
     for item in items:
+        _skip_for_other_users(item)
         (kept if _runs(item, is_full=config.option.full) else left_out).append(item)
     items[:] = kept
     config.hook.pytest_deselected(items=left_out)

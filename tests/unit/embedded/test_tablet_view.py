@@ -94,7 +94,7 @@ def test_nothing_is_written_and_no_lock_is_taken_or_needed(tablet: Tablet) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(os.geteuid() != 0, reason="a read-only mount needs root")
+@pytest.mark.as_root
 def test_a_tablet_on_a_read_only_mount_can_be_read(tablet: Tablet, tmp_path: Path) -> None:
     wanted = rows(tablet)
     tablet.close()

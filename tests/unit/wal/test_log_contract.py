@@ -114,14 +114,17 @@ def test_the_log_of_another_tablet_is_refused(tmp_path: Path) -> None:
         assert payloads(log) == [b"x"]
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="permissions do not bind root")
+@pytest.mark.not_as_root
 def test_a_read_only_directory_is_a_disk_error(tmp_path: Path) -> None:
     with Log.open(tmp_path / "log", create=True) as log:
         log.append(b"x").wait()
     (tmp_path / "log").chmod(0o500)
     try:
-        with pytest.raises(DiskError):
-            Log.open(tmp_path / "log")
+        for shared in False, True:
+            with pytest.raises(DiskError, match="read_only=True"):
+                Log.open(tmp_path / "log", shared=shared)
+        with Log.open(tmp_path / "log", read_only=True) as log:
+            assert payloads(log) == [b"x"]
     finally:
         (tmp_path / "log").chmod(0o700)
 

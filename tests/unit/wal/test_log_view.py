@@ -104,7 +104,7 @@ def test_a_read_only_log_writes_and_locks_nothing(log: Log, tmp_path: Path) -> N
 
 
 @pytest.mark.real_kernel
-@pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
+@pytest.mark.as_root
 def test_a_read_only_log_needs_no_write_permission(log: Log) -> None:
     with tempfile.TemporaryDirectory() as place:        # other users come to it, but not to tmp_path
         shutil.copytree(log.path, place + "/log")

@@ -70,7 +70,7 @@ def test_a_guest_may_know_the_data_directories_by_other_paths(tmp_path):
 
 
 @pytest.mark.real_time
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.as_root
 @pytest.mark.parametrize("kind", [Log, Tablet])
 def test_the_directorys_access_control_list_decides_who_may_write(kind):
     def set_list(writer):

@@ -432,7 +432,7 @@ def test_a_log_works_whether_or_not_another_process_runs_gevents_loop(tmp_path):
     assert (done.stdout, done.stderr) == ("100 True\n", "")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+@pytest.mark.as_root
 def test_root_does_not_become_the_owner_of_another_users_tablet(tmp_path):
     SharedTabletUser(tmp_path).opened.close()
     for path in tmp_path.rglob("*"):
@@ -441,7 +441,7 @@ def test_root_does_not_become_the_owner_of_another_users_tablet(tmp_path):
         SharedTabletUser(tmp_path)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+@pytest.mark.as_root
 def test_the_files_that_root_adds_to_another_users_log_belong_to_that_user(tmp_path):
     SharedLogUser(tmp_path).opened.close()
     for path in tmp_path.rglob("*"):
@@ -451,7 +451,7 @@ def test_the_files_that_root_adds_to_another_users_log_belong_to_that_user(tmp_p
     assert {(path.stat().st_uid, path.stat().st_gid) for path in tmp_path.iterdir()} == {(65534, 65534)}
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.as_root
 @pytest.mark.parametrize("mode", [0o755, 0o775, 0o777])
 def test_only_a_user_who_may_write_the_files_can_append(start, mode):
     def append():
