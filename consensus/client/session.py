@@ -29,6 +29,7 @@ from consensus.transport.client_wire import (
 )
 from consensus.transport.peers import default_options
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.value_json import encode_value
@@ -261,7 +262,7 @@ class Session:
         assert self._tls is not None
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = in_thread(self._tls.refresh)
-        await asyncio.shield(self._refreshing)
+        await shielded(self._refreshing)
 
     def _leave(self, address: str, error: Exception | None) -> None:
         """Guess another leader after a failure, unless a concurrent call has already done so."""

@@ -72,6 +72,7 @@ from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
@@ -240,7 +241,7 @@ class RaftReplica(ReplicaCalls):
             self._transport.names.add(name)
         opening = in_thread(self._open)
         try:
-            found = await asyncio.shield(opening)
+            found = await shielded(opening)
             self._require_starting()
         except BaseException:
             await self._abandon_open(opening)
@@ -398,7 +399,7 @@ class RaftReplica(ReplicaCalls):
             self._closing = self._loop.create_task(self._close())
         elif self._closing.done():
             return
-        await asyncio.shield(self._closing)         # it completes even if the caller is cancelled
+        await shielded(self._closing)         # it completes even if the caller is cancelled
 
     async def _close(self) -> None:
         failed = self._life is Life.FAILED

@@ -20,6 +20,7 @@ from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
 from kudu_storage.background.blocking import in_thread, to_the_end
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
@@ -87,7 +88,7 @@ class SnapshotManager:
 
     async def take(self) -> OpId:
         """Take a snapshot, or wait for the one in progress."""
-        return await asyncio.shield(self._task or self._begin())
+        return await shielded(self._task or self._begin())
 
     def replace(self, corrupt: Manifest) -> None:
         """Start a snapshot in place of one whose files are corrupt, unless that has been done."""

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.transport.names import Names
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, ReplicaError
 
@@ -79,7 +80,7 @@ class MemoryNetwork:
         target = self._here.get(to)
         if target is None or target.on_copy is None or (sender, to) in self._blocked or (to, sender) in self._blocked:
             raise ConnectionLost(f"{to} cannot be reached", maybe_sent=False)
-        await asyncio.shield(target.on_copy(data))      # As over a network, it completes without the sender.
+        await shielded(target.on_copy(data))      # As over a network, it completes without the sender.
 
     async def read_index(self, sender: str, leader: str, timeout_s: float) -> int | None:
         """Ask a leader for the index that a follower's read must wait for. Returns None if it does not tell."""

@@ -25,6 +25,7 @@ from consensus.transport.krpc import Endpoint, KrpcTransport
 from consensus.transport.ports import ReplicaAdmin
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, FrameTooLarge, RpcError
 from kudu_storage.rpc.core.codes import RpcCode
@@ -125,7 +126,7 @@ class SnapshotService:
         if inbox is None:
             raise CallRefused(f"this server has no replica of {piece.tablet_id}", code=RpcCode.ERROR_APPLICATION)
         # Finish the write even if the caller is gone, so that two writes never overlap.
-        return _RESPONSE.pack(await asyncio.shield(inbox.take(piece)))
+        return _RESPONSE.pack(await shielded(inbox.take(piece)))
 
 
 def parse_piece(message: Any) -> SnapshotChunk:

@@ -9,6 +9,7 @@ from typing import Any, Self
 from consensus.transport.addresses import join_address
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.base.server import ServerBase
+from kudu_storage.background.shielding import shielded
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import keeps_former_module
 
@@ -111,7 +112,7 @@ class Server(ABC):
                                   advice=f"a new {type(self).__name__} with the same flags")
         self._starting = asyncio.create_task(self._start())
         try:
-            await asyncio.shield(self._starting)    # a thread that is locking the directories cannot be cancelled
+            await shielded(self._starting)    # a thread that is locking the directories cannot be cancelled
         except BaseException:
             await self.stop()
             raise
@@ -122,7 +123,7 @@ class Server(ABC):
         Rows in memory are not flushed. The next start replays them from the WAL.
         """
         self._stopping = self._stopping or asyncio.create_task(self._stop())
-        await asyncio.shield(self._stopping)
+        await shielded(self._stopping)
 
     async def _stop(self) -> None:
         if self._starting is not None:

@@ -16,6 +16,7 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import RemoteSource
+from kudu_storage.background.shielding import shielded
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
 from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
@@ -58,7 +59,7 @@ class FolderCopier:
         begun: asyncio.Future[None] = loop.create_future()
         self._running[tablet_id] = loop.create_task(self._copy(request, begun))
         try:
-            await asyncio.shield(begun)         # the copy continues even if the RPC is cancelled
+            await shielded(begun)         # the copy continues even if the RPC is cancelled
         except ReplicaNewer:
             return CopyDenial.NEWER_TERM
         except (ReplicaPresent, DirectoryLocked):       # locked: the replica is open

@@ -35,6 +35,7 @@ from kudu_servers.tablet_copy.wire import (
     refusal,
 )
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
@@ -134,7 +135,7 @@ class TabletCopyService:
     async def _begin(self, message: pb.BeginTabletCopySessionRequestPB, request: Request) -> Answer:
         session = self._session_of(message)
         try:
-            held = await asyncio.shield(session.held)
+            held = await shielded(session.held)
         except KuduStorageError as error:
             raise refusal(CopyCode.UNKNOWN_ERROR, Status.ILLEGAL_STATE,
                           f"Error beginning tablet copy session: {error}") from error
@@ -253,7 +254,7 @@ class TabletCopyService:
             if request.peer.unsent_bytes > self.options.unsent_bytes_max:
                 raise CallRefused("the tablet copy client has not yet read the chunks sent earlier",
                                   code=RpcCode.ERROR_SERVER_TOO_BUSY)
-            held = await asyncio.shield(session.held)
+            held = await shielded(session.held)
             try:
                 return await in_thread(_read_piece, held, file, message.offset, message.max_length)
             except CallRefused as refused:

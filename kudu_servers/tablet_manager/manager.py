@@ -29,6 +29,7 @@ from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_manager.quiescing import quiesce_replicas
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
 from kudu_storage.former_names import logger_name
@@ -168,7 +169,7 @@ class TabletManager:
             await self._resume(replica)
 
         if replica.tablet is None and replica.transition is None and not self._is_closing:
-            await asyncio.shield(self._begin(replica, "opening tablet", steps()))
+            await shielded(self._begin(replica, "opening tablet", steps()))
 
     def _retry_later(self, replica: ManagedReplica, error: BaseException | None) -> None:
         """Schedule a retry after a transient failure (M5). A failure during a transition is handled when that ends."""
@@ -384,6 +385,6 @@ def _check_term(replica: ManagedReplica, term: int) -> None:
 
 async def _outcome(ended: asyncio.Future[Any]) -> None:
     """Raise the error that is a future's result. The future goes on when the caller is cancelled (M2)."""
-    error = await asyncio.shield(ended)
+    error = await shielded(ended)
     if error is not None:
         raise error

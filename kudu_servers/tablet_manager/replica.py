@@ -31,6 +31,7 @@ from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
@@ -212,7 +213,7 @@ class ManagedReplica:
             self._begin_closing()
             self.enter(State.STOPPING, "Stopping")
         if self._closing is not None:
-            await asyncio.shield(self._closing)
+            await shielded(self._closing)
         voter, self._voter = self._voter, None
         if voter is not None:
             await voter.close()

@@ -25,6 +25,7 @@ from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import ProposerBase
 from kudu_servers.tablet_replica.shared import Shared
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
@@ -98,7 +99,7 @@ class Decider:
     async def quiet(self) -> None:
         """After fail_all(), wait until no pool thread is reading the tablet."""
         if self._in_pool is not None:
-            await asyncio.shield(self._in_pool)
+            await shielded(self._in_pool)
 
     def _pop(self) -> _Queued:
         queued = self._queue.popleft()

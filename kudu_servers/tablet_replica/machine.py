@@ -10,7 +10,6 @@ The per-batch code is in _machine.pyx. Runs on one loop's thread, except for the
 """
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
@@ -19,6 +18,7 @@ from kudu_servers.tablet_replica._machine import MachineBase
 from kudu_servers.tablet_replica._proposer import Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.opid import OpId
 from kudu_storage.local_replica.replicated import Applied
 from kudu_storage.local_replica.replicated.store import ReplicaStore
@@ -105,4 +105,4 @@ class TabletMachine(MachineBase):
         """After close(), wait until no pool thread is using the tablet."""
         if self._in_pool:
             self._idle = self._shared.loop.create_future()
-            await asyncio.shield(self._idle)
+            await shielded(self._idle)

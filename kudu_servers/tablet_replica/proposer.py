@@ -20,6 +20,7 @@ from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import ProposerBase
 from kudu_servers.tablet_replica.decider import Decider
 from kudu_servers.tablet_replica.shared import Shared
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.local_replica.replicated import Proposal
@@ -131,7 +132,7 @@ class Proposer(ProposerBase):
         before, self._admission, self._altering = self._admission, None, done
         done.add_done_callback(lambda _: self._altered(done, before))
         try:
-            await asyncio.shield(done)
+            await shielded(done)
         except KuduStorageError as error:
             raise responses.of_member(error) from None
         return proposal.timestamp

@@ -40,6 +40,7 @@ from kudu_servers.tablet_replica.read_gate import ReadGate
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_servers.tablet_replica.slow_log import SlowLog, SyncLatency
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
@@ -171,7 +172,7 @@ class ReplicatedTablet:
             if self._ended_by is None:
                 self._end("the replica is shutting down")
             self._closing = self._shared.loop.create_task(self._close())
-        return await asyncio.shield(self._closing)
+        return await shielded(self._closing)
 
     async def _close(self) -> OpId:
         assert self._leaving is not None

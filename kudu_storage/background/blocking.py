@@ -14,6 +14,8 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kudu_storage.background.shielding import shielded
+
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Future
     from concurrent.futures import Executor
@@ -40,7 +42,7 @@ async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Exe
 
     running = in_thread(function, *arguments, executor=executor)
     try:
-        return await asyncio.shield(running)
+        return await shielded(running)
     except asyncio.CancelledError:
         while not running.done():
             with contextlib.suppress(asyncio.CancelledError):

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import StoredBackup, backups_in, entries_of, open_backup
 from kudu_storage.backup.encryption import Keys
@@ -179,7 +180,7 @@ class _Writer:
                     raise
                 self.snapshot = remaining
             else:
-                await asyncio.shield(asyncio.gather(*self._closings.values()))
+                await shielded(asyncio.gather(*self._closings.values()))
                 self.snapshot = await self.snapshot.confirmed("backup")
                 return
 
@@ -261,7 +262,7 @@ class _Writer:
         """
         snapshot = self.snapshot
         if tablet.id in self._closings:
-            await asyncio.shield(self._closings[tablet.id])
+            await shielded(self._closings[tablet.id])
         path = self._directory / layout.part_name(tablet.number, tablet.id)
         scan = TabletScan(snapshot.cluster, snapshot.table, tablet, spec, Metrics(), set())
         writer = PartWriter(path, snapshot.table.schema, self._key, incremental=self.previous is not None)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import to_the_end
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.arguments import seconds
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.read_api import column_of
@@ -81,7 +82,7 @@ class _Batches(Generic[_Batch]):
 
     async def __anext__(self) -> _Batch:
         fetching = self._next = self._next or self._threads.read(next, self._batches, None)
-        batch = await asyncio.shield(fetching)
+        batch = await shielded(fetching)
         if self._next is not fetching:      # Another task has taken it.
             return await anext(self)
         self._next = None

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.errors import WaitTimeout
 
 _T = TypeVar("_T")
@@ -45,7 +46,7 @@ class Threads:
 
         running = in_thread(run, executor=self.writers)
         try:
-            return await asyncio.shield(running)
+            return await shielded(running)
         except asyncio.CancelledError:
             cancelled.set()
             self._abandoned.add(has_ended)

@@ -23,6 +23,7 @@ from contextlib import suppress
 from typing import TypeAlias
 
 from kudu_storage.background.blocking import in_daemon_thread
+from kudu_storage.background.shielding import shielded
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     BadFrame,
@@ -116,11 +117,11 @@ class ClientConnection(Calling):
 
     async def opened(self) -> None:
         """Wait until the connection is open, or raise the error that prevented it."""
-        await asyncio.shield(self._opened)
+        await shielded(self._opened)
 
     async def closed(self) -> None:
         """Wait until the connection has ended. `error` has the reason."""
-        await asyncio.shield(self._closed)
+        await shielded(self._closed)
 
     def check(self) -> None:
         """Assert the connection's invariants. Tests call this after each step."""
@@ -406,7 +407,7 @@ class ClientConnection(Calling):
             self.state = State.CLOSING
             with suppress(TimeoutError):
                 async with asyncio.timeout(grace_s):
-                    await asyncio.shield(self._closed)
+                    await shielded(self._closed)
         self.abort()
         await self.closed()
 

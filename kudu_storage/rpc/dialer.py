@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kudu_storage.background.blocking import in_daemon_thread
+from kudu_storage.background.shielding import shielded
 
 RESOLVE_AGAIN_S: Final = 1.0
 NEXT_ADDRESS_S: Final = 0.25        # RFC 8305's connection attempt delay
@@ -83,7 +84,7 @@ class Dialer:
 
     async def _resolve(self) -> list[Any]:
         """The result of the lookup in flight, or of a new one, in the form of getaddrinfo()."""
-        found = await asyncio.shield(self._start_lookup())
+        found = await shielded(self._start_lookup())
         self._lookup = None
         if isinstance(found, Exception):
             raise found

@@ -12,6 +12,7 @@ JOBS = {
         r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
     "limit a wait: asyncio.timeout(), because wait_for() loses cancellations in Python 3.11": (
         r"(?<!`)asyncio\.wait_for\(", set()),
+    "protect work from a cancellation: background/shielding.py": (r"(?<!`)asyncio\.shield\(", set()),
     "run hooks at a fork: process/forks.py": (r"register_at_fork\(", {
         "process/forks.py",
         "process/parent_sockets.py",            # It also acts before a fork.

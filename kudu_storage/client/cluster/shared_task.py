@@ -5,6 +5,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
+from kudu_storage.background.shielding import shielded
+
 _T = TypeVar("_T")
 
 
@@ -22,7 +24,7 @@ class SharedTask(Generic[_T]):
             self._task.add_done_callback(self._forget)
         self._waiter_count += 1
         try:
-            return await asyncio.shield(self._task)
+            return await shielded(self._task)
         finally:
             self._waiter_count -= 1
 

@@ -19,6 +19,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.background.shielding import shielded
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
@@ -154,7 +155,7 @@ class TableScan:
         self._waiting = deque(tablet for tablet in _matching(current, self.spec)
                               if tablet.id in unread or tablet.id not in known)
         self._cached_map, self._deferred_count = None, 0
-        await asyncio.shield(asyncio.gather(*(scan.close() for scan in ended)))
+        await shielded(asyncio.gather(*(scan.close() for scan in ended)))
         return True
 
     async def _start_tablets(self, at_once: int) -> None:
@@ -246,4 +247,4 @@ class TableScan:
         reading, self._reading = self._reading, []
         self._waiting = deque()
         if reading:
-            await asyncio.shield(asyncio.gather(*(scan.close() for scan in reading)))
+            await shielded(asyncio.gather(*(scan.close() for scan in reading)))

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 
+from kudu_storage.background.shielding import shielded
 from kudu_storage.errors import ClusterError
 
 
@@ -25,7 +26,7 @@ class WriteSlot:
     async def begin(self) -> ClusterError | None:
         """Wait for the batch before this one. If that one's outcome is unknown, returns the reason (O3)."""
         before, self._before = self._before, None       # else the whole stream would be kept
-        return None if before is None else await asyncio.shield(before._ended)
+        return None if before is None else await shielded(before._ended)
 
     def end(self, lost: ClusterError | None = None) -> None:
         """Let the next batch proceed. Idempotent."""

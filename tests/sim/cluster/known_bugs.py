@@ -57,8 +57,8 @@ _bug("silent_connection", "A connection that has gone silent is kept.",
      ("kudu_storage/rpc/channel.py", "elif self.options.silence_s:", "elif False:"),
      ("kudu_storage/rpc/link.py", "if self.unreachable_s >= UNREACHABLE_S:", "if False:"))
 _bug("stale_address", "A host name is not resolved again.",
-     ("kudu_storage/rpc/dialer.py", "found = await asyncio.shield(self._start_lookup())",
-      "found = self._first if self.addresses else await asyncio.shield(self._start_lookup())\n"
+     ("kudu_storage/rpc/dialer.py", "found = await shielded(self._start_lookup())",
+      "found = self._first if self.addresses else await shielded(self._start_lookup())\n"
       "        self._first = found"))
 _bug("failed_for_ever", "A replica that failed for lack of space or descriptors is never reopened.",
      ("kudu_servers/tablet_manager/backoff.py", "return isinstance(error, OSError) or is_shortage(error)",

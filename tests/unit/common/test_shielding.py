@@ -1,0 +1,56 @@
+"""Shielded work outlives a cancelled caller, and its error is logged only if nobody retrieves it."""
+from __future__ import annotations
+
+import asyncio
+import gc
+
+import pytest
+
+from kudu_storage.background.shielding import shielded
+
+
+async def waiting_for(work):
+    caller = asyncio.create_task(shielded(work))
+    await asyncio.sleep(0)
+    return caller
+
+
+@pytest.mark.parametrize("is_retrieved", [False, True])
+def test_an_error_after_a_cancellation_is_logged_unless_another_caller_gets_it(caplog, is_retrieved):
+    async def main():
+        caller = await waiting_for(work := asyncio.Future())
+        caller.cancel()
+        await asyncio.wait([caller])
+        assert caller.cancelled() and not work.done()
+        work.set_exception(OSError("the disk has failed"))
+        if is_retrieved:
+            with pytest.raises(OSError):
+                await shielded(work)
+
+    asyncio.run(main())
+    gc.collect()
+    assert caplog.text.count("OSError: the disk has failed") == (0 if is_retrieved else 1)
+
+
+def test_a_cancellation_wins_over_a_simultaneous_error(caplog):
+    async def main():
+        caller = await waiting_for(work := asyncio.Future())
+        work.set_exception(OSError())
+        caller.cancel()
+        await asyncio.wait([caller])
+        assert caller.cancelled()
+
+    asyncio.run(main())
+    gc.collect()
+    assert not caplog.text
+
+
+def test_the_caller_gets_the_result_or_the_cancellation_of_the_work():
+    async def main():
+        assert await shielded(asyncio.sleep(0, "result")) == "result"
+        caller = await waiting_for(work := asyncio.Future())
+        work.cancel()
+        await asyncio.wait([caller])
+        assert caller.cancelled()
+
+    asyncio.run(main())
