@@ -17,36 +17,13 @@ import kudu_storage
 
 pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
-PREVIOUS_RELEASE = "bda82e8d"       # 0.4.0
+PREVIOUS_RELEASE = "51fcce59"       # 0.5.0
 # Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
-NO_LONGER_APPLY: dict[str, str] = {
-    "tests/unit/embedded/test_wrong_arguments.py::test_a_wrong_argument_creates_nothing[wrong7]":
-        'history_seconds takes "1d"',
-    "tests/unit/encryption/test_embedded_keys.py::test_a_state_machine_with_files_of_its_own_is_refused":
-        "a DiskStateMachine can have a key",
-    "tests/unit/shared/test_shared_processes.py::test_root_does_not_become_the_owner_of_another_users_files"
-    "[SharedLogUser]": "the files that root creates in a shared log belong to the log's user",
-    "tests/unit/shared/test_shared_log.py::test_calls_fail_while_the_log_cannot_be_opened_and_succeed_afterwards":
-        "a process goes on appending to a log whose directory was moved"}
+NO_LONGER_APPLY: dict[str, str] = {}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
-ADAPTED = [
-    # This one has a race instead: once a server responds within four turns of the loop, it cancels no more reads.
-    ("tests/interop/test_client_tasks.py", "set_batch_size_bytes(5000))\n            found: list[int] = []",
-     "set_batch_size_bytes(2000))\n            found, reading = [], None"),
-    ("tests/interop/test_client_tasks.py",
-     "reading = asyncio.ensure_future(anext(batches, None))\n                for _ in range(cancelled % 5):",
-     "last, reading = reading, asyncio.ensure_future(anext(batches, None))\n"
-     "                for _ in range(cancelled % 5 if last and last.cancelled() else 0):"),
-    # The protocol inherits its setters.
-    ("tests/local/test_protocols.py", "for name in vars(ScannerProtocol)", "for name in dir(ScannerProtocol)"),
-    # A shared log has no owner.
-    ("tests/unit/shared/test_shared_log.py", "assert is_owner(owner) and not is_owner(log)", "pass"),
-    ("tests/unit/shared/test_shared_processes.py", "is_connected.set()\n            wait_until(lambda: is_owner(log))",
-     "is_connected.set()\n            log.append(b'x').wait(WAIT_S)"),
-    # A session starts no threading.Timer.
-    ("tests/local/test_client_life_cycle.py", "assert keys_of(tablet) == [1]",
-     "session.flush()\n        assert keys_of(tablet) == [1]")]
-HARMLESS_SKIPS = {"permissions do not bind root"}
+ADAPTED: list[tuple[str, str, str]] = []
+HARMLESS_SKIPS = {"permissions do not bind root", "a read-only mount needs root", "only root can become another user",
+                  "only root can give files to another user"}
 
 HERE = Path(__file__).resolve().parent
 BUILD = Path(kudu_storage.__file__).resolve().parents[1]
@@ -101,7 +78,7 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
         pytest.skip(f"needs git and the git history with the previous release, commit {PREVIOUS_RELEASE}")
     tree = tmp_path_factory.mktemp("release")
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(tree, filter="data")
+        files.extractall(tree)
     for name, old, new in ADAPTED:
         text = (tree / name).read_text()
         assert old in text, old

@@ -1,4 +1,4 @@
-"""A group of RaftReplicas serves errors and reads while its members move between the previous release and this one."""
+"""A group of RaftReplicas serves errors and reads while its members move between an earlier release and this one."""
 from __future__ import annotations
 
 import contextlib
@@ -7,8 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from released.test_previous_release import PREVIOUS_RELEASE
-from support.real_kudu.oracle import cache_dir
+from released.earlier_build import earlier_packages
 from support.replicas.replica_process import free_addresses
 from support.waiting import WAIT_S
 
@@ -46,9 +45,7 @@ asyncio.run(main())
 
 
 def test_members_are_upgraded_rolled_back_and_upgraded_again(tmp_path):
-    packages = cache_dir().with_name(f"release-{PREVIOUS_RELEASE}-{sys.implementation.cache_tag}")
-    if not packages.is_dir():
-        pytest.skip("needs the previous release; run .ci/build-release")
+    packages = earlier_packages()
 
     def start(name, own):
         members[name] = stack.enter_context(subprocess.Popen(

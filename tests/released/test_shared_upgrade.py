@@ -1,4 +1,4 @@
-"""During an upgrade by reload, workers of the previous release and of this one use a directory. No request fails.
+"""During an upgrade by reload, workers of an earlier release and of this one use a directory. No request fails.
 
 They share a tablet. Of a log, the later ones wait until the earlier ones have closed it.
 """
@@ -11,8 +11,7 @@ import subprocess
 import sys
 
 import pytest
-from released.test_previous_release import PREVIOUS_RELEASE
-from support.real_kudu.oracle import cache_dir
+from released.earlier_build import earlier_packages
 from support.waiting import WAIT_S
 
 from kudu_storage import Log, Tablet
@@ -74,9 +73,7 @@ print(len(written), flush=True)
 @pytest.mark.parametrize("releases", [("old", "new"), ("new", "old")], ids=["upgrade", "rollback"])
 @pytest.mark.parametrize("kind", ["log", "tablet"])
 def test_workers_of_two_releases_replace_each_other(tmp_path, releases, kind):
-    packages = cache_dir().with_name(f"release-{PREVIOUS_RELEASE}-{sys.implementation.cache_tag}")
-    if not packages.is_dir():
-        pytest.skip("needs the previous release; run .ci/build-release")
+    packages = earlier_packages()
 
     def start(name):
         own = str(packages) if name.startswith("old") else ""

@@ -282,7 +282,8 @@ def check(name: str) -> int:
     folder = Path(tempfile.mkdtemp(prefix="stored-"))
     try:
         with tarfile.open(HERE / f"{name}.tar.xz") as archive:
-            archive.extractall(folder, filter="data")
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)       # since Python 3.11.4
+            archive.extractall(folder)
         if truth["kind"] == "log":
             check_log(folder, truth, diff)
         elif truth["kind"] == "tablets":

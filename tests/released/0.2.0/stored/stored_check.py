@@ -503,7 +503,8 @@ def check(name: str) -> int | None:
     folder = Path(tempfile.mkdtemp(prefix="stored-"))
     try:
         with tarfile.open(HERE / f"{name}.tar.xz") as archive:
-            archive.extractall(folder, filter="data")
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)       # since Python 3.11.4
+            archive.extractall(folder)
         if truth["kind"] == "replicas":
             asyncio.run(check_replicas(folder, truth, diff))
         else:

@@ -358,7 +358,8 @@ def check(name: str) -> int | None:
     with tempfile.TemporaryDirectory(prefix="stored-") as folder:
         try:
             with tarfile.open(HERE / f"{name}.tar.xz") as archive:
-                archive.extractall(folder, filter="data")
+                archive.extraction_filter = getattr(tarfile, "data_filter", None)       # since Python 3.11.4
+                archive.extractall(folder)
             CHECKS[truth["kind"]](Path(folder), truth, diff)
         except NotChecked as reason:
             print(f"{name}: NOT CHECKED: {reason}", flush=True)

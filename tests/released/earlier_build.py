@@ -1,0 +1,18 @@
+"""The build of an earlier release, which the tests of an upgrade run beside this one. `.ci/build-release` makes it."""
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+from support.real_kudu.oracle import cache_dir
+
+COMMIT = "bda82e8d"     # 0.4.0, the newest release whose processes cooperate by other protocols than this build's
+
+
+def earlier_packages() -> Path:
+    """Return the directory that holds its packages, or skip the test."""
+    packages = cache_dir().with_name(f"release-{COMMIT}-{sys.implementation.cache_tag}")
+    if not packages.is_dir():
+        pytest.skip("needs a build of an earlier release; run .ci/build-release")
+    return packages
