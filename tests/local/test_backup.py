@@ -68,7 +68,7 @@ def client(cluster):
 def golden(tmp_path_factory):
     """The backups that Kudu's job wrote."""
     with tarfile.open(GOLDEN) as archive:
-        archive.extractall(directory := tmp_path_factory.mktemp("golden"), filter="data")
+        archive.extractall(directory := tmp_path_factory.mktemp("golden"))
     return directory
 
 

@@ -287,7 +287,6 @@ def test_the_checkpoint_of_a_table_that_was_created_again_is_refused(client, tab
 
 
 @pytest.mark.real_time
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_must_open_its_own_stream(table):
     with table.changes() as stream:
         if (pid := os.fork()) == 0:

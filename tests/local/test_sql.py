@@ -379,7 +379,6 @@ def test_sql_without_duckdb_names_the_extra(client: kudu.Client, monkeypatch: py
 # -- threads and processes ---------------------------------------------------------------------------------------------
 @pytest.mark.real_time
 @pytest.mark.frames
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_queries_run_in_threads_and_in_a_forked_child(client: kudu.Client, duckdb: Any) -> None:
     def name_of(key: int) -> str:
         return client.sql("select name from items where id = ?", params=[key]).fetchall()[0][0]

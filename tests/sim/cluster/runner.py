@@ -18,7 +18,7 @@ from pathlib import Path
 from support.files.crash_disk import scratch_root
 
 import kudu_storage
-from sim.cluster.kernel.build import library
+from sim.cluster.kernel.build import preloading_environment
 from sim.cluster.line_coverage import Arcs, saved_arcs
 from sim.cluster.plan import Plan, Settings
 
@@ -53,7 +53,7 @@ class Result:
 def worker_environment(product: Path | None = None) -> dict[str, str]:
     """Nothing of this process's environment is passed on, so that it cannot change the course of a run."""
     path = (*([product] if product else []), Path(kudu_storage.__file__).parents[1], TESTS)
-    return {"LD_PRELOAD": str(library()), "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONSAFEPATH": "1",
+    return {**preloading_environment(), "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONSAFEPATH": "1",
             "PYTHONHASHSEED": "0", "PYTHONUTF8": "1", "TZ": "UTC", "ARROW_DEFAULT_MEMORY_POOL": "system",
             "OMP_NUM_THREADS": "2", "KUDU_USER_NAME": "kudu"}
 

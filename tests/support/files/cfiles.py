@@ -71,7 +71,7 @@ def stopped_servers() -> Path | None:
     for archive in archives:
         plain = subprocess.run(["zstd", "-dcq", str(archive)], check=True, capture_output=True).stdout
         with tarfile.open(fileobj=io.BytesIO(plain)) as tar:
-            tar.extractall(directory / archive.name.removesuffix(".tar.zst"), filter="data")
+            tar.extractall(directory / archive.name.removesuffix(".tar.zst"))
     return directory
 
 

@@ -43,7 +43,7 @@ class StoppedServer:
                 raise OSError(done.stderr)
         else:
             with tarfile.open(self.archive) as archive:
-                archive.extractall(target, filter="data")
+                archive.extractall(target)
         return target
 
 

@@ -10,6 +10,7 @@ import contextlib
 import ctypes
 import gc
 import importlib
+import json
 import multiprocessing.connection
 import os
 import random
@@ -25,7 +26,7 @@ from warnings import WarningMessage
 
 import pytest
 from sim.cluster.kernel import kernel
-from sim.cluster.kernel.build import library
+from sim.cluster.kernel.build import preloading_environment
 from sim.cluster.world import World
 from support.plugins import durations, timeouts
 from support.plugins.guards import RealKernelGuard, SimulatedGuard
@@ -34,7 +35,7 @@ _ADDR_NO_RANDOMIZE = 0x0040000
 _EFFORT = 0.25          # The share of each search that the first tier takes (support/effort.py).
 _RESIDENT_BYTES_MAX = 4 << 30       # A simulated thread that spins and allocates would otherwise take all memory.
 _EXIT_POLL_S = 1.0      # A dead fork's pipe stays open if a child of its test has inherited it.
-_RESTARTED = "KUDU_STORAGE_TESTS_PRELOAD"      # holds the former value of LD_PRELOAD
+_RESTARTED = "KUDU_STORAGE_TESTS_PRELOAD"      # holds the former values of the dynamic loader's variables
 _real_clock = ctypes.CDLL("libc.so.6").clock_gettime        # The simulated kernel does not replace this one.
 
 
@@ -52,10 +53,11 @@ def pytest_cmdline_main(config: pytest.Config) -> Any:
             raise pytest.UsageError("--pdb, --trace and --late need --full, which runs tests without a fork")
         if _RESTARTED not in os.environ:
             _restart_with_kernel(config)
-        if former := os.environ.pop(_RESTARTED):        # The processes that tests start are not simulated.
-            os.environ["LD_PRELOAD"] = former
-        else:
-            del os.environ["LD_PRELOAD"]
+        for name, former in json.loads(os.environ.pop(_RESTARTED)).items():     # Tests' children are not simulated.
+            if former is None:
+                del os.environ[name]
+            else:
+                os.environ[name] = former
         wanted, option.numprocesses = getattr(option, "numprocesses", None), 0      # -n counts forks here.
         count = max(wanted, 1) if isinstance(wanted, int) else len(os.sched_getaffinity(0))
         config.pluginmanager.register(_Runner(1 if option.capture == "no" else count))
@@ -66,7 +68,9 @@ def _restart_with_kernel(config: pytest.Config) -> NoReturn:
     at_start = os.fsdecode(Path("/proc/self/environ").read_bytes())     # conftest.py has changed os.environ since.
     environment = dict(entry.split("=", 1) for entry in at_start.split("\0") if "=" in entry)
     environment.setdefault("KUDU_STORAGE_EFFORT", str(_EFFORT))
-    environment |= {_RESTARTED: environment.get("LD_PRELOAD", ""), "LD_PRELOAD": str(library()), "PYTHONHASHSEED": "0"}
+    preloading = preloading_environment()
+    environment[_RESTARTED] = json.dumps({name: environment.get(name) for name in preloading})
+    environment |= {**preloading, "PYTHONHASHSEED": "0"}
     config.pluginmanager.getplugin("capturemanager").stop_global_capturing()
     ctypes.CDLL(None).personality(_ADDR_NO_RANDOMIZE)       # Sets of objects are ordered by their addresses.
     os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
@@ -239,6 +243,7 @@ def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection
         config = items[0].config
         plugins, recorder = config.pluginmanager, _Recorder(config)
         plugins.register(recorder)
+        recorder.take()     # pytest replays all earlier warnings to a new plugin, and the parent has those already.
         config.get_terminal_writer()._file = open(os.devnull, "w")  # noqa: SIM115
         capture = plugins.getplugin("capturemanager")       # All forks would share the parent's files.
         capture.stop_global_capturing()

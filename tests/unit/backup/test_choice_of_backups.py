@@ -41,7 +41,7 @@ def restore(directory, *options):
 def chain(tmp_path):
     """The directories of a full backup and two incremental ones that Kudu's job wrote, under `tmp_path`."""
     with tarfile.open(REPOSITORY / "tests/golden/backup/backups.tar.gz") as archive:
-        archive.extractall(tmp_path, [one for one in archive if "-counted" in one.name], filter="data")
+        archive.extractall(tmp_path, [one for one in archive if "-counted" in one.name])
     return sorted(tmp_path.glob("*-counted/*"))
 
 

@@ -133,7 +133,6 @@ def test_a_missing_tablet_fails_only_the_scans_that_need_it(killed, masters, cap
 
 
 @pytest.mark.real_time
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_reads_the_tables_again(killed):
     with Directories(killed) as found:
         assert rows_of(found, "renamed") == RENAMED

@@ -6,12 +6,14 @@ import gc
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pyarrow
 import pytest
 from support.waiting import WAIT_S
 
 from kudu_storage import AsyncTablet, Tablet, schema_of
+from kudu_storage.background import blocking
 from kudu_storage.errors import (
     InvalidArgument,
     ReadOnly,
@@ -34,6 +36,17 @@ def tablet(request, tmp_path):
         else:
             with Tablet.open(tmp_path, **options) as guest:
                 yield guest
+
+
+async def cancelled_in_its_thread(call):
+    """Return the call's task, which was cancelled before its thread could finish."""
+    may_run, run = threading.Event(), blocking._call
+    with mock.patch.object(blocking, "_call", lambda *arguments: may_run.wait(WAIT_S) and run(*arguments)):
+        task = asyncio.ensure_future(call)
+        await asyncio.sleep(0)
+    assert task.cancel()
+    may_run.set()
+    return task
 
 
 def test_concurrent_writes_share_log_entries_and_each_gets_its_own_outcome(tablet):
@@ -91,9 +104,7 @@ def test_a_cancelled_read_loses_no_batch_and_a_failed_scan_never_looks_complete(
     async def main():
         table = AsyncTablet(tablet)
         batches = table.scanner().set_batch_rows(10).ordered().xbatches()
-        cancelled = asyncio.ensure_future(anext(batches))
-        await asyncio.sleep(0)
-        cancelled.cancel()
+        await cancelled_in_its_thread(anext(batches))
         assert [key async for batch in batches for key, _ in batch] == list(range(30))
         failing = table.scanner().set_snapshot(1 << 63).xbatches()
         for _ in range(2):
@@ -196,9 +207,7 @@ def test_opening_does_not_need_the_default_executor(tmp_path):
 def test_a_cancelled_close_still_closes(tmp_path):
     async def main():
         table = await AsyncTablet.open(tmp_path, create=SCHEMA)
-        closing = asyncio.create_task(table.close())
-        await asyncio.sleep(0)
-        closing.cancel()
+        closing = await cancelled_in_its_thread(table.close())
         await asyncio.wait([closing])
         assert closing.cancelled() and table.blocking.closed
 

@@ -214,7 +214,6 @@ def test_a_tablet_that_ends_during_a_pass_can_be_reopened(tablet, monkeypatch, c
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_only_the_parent_expires_rows_after_a_fork(tmp_path):
     with Tablet.create(tmp_path, SCHEMA, ttl=TTL) as tablet:
         if (pid := os.fork()) == 0:

@@ -1,4 +1,6 @@
 """Reads of keys and short ranges whose blocks are in the kernel's page cache, but not in the block cache."""
+import ctypes
+import errno
 import os
 import struct
 from pathlib import Path
@@ -13,6 +15,7 @@ from kudu_storage import Tablet
 from kudu_storage._native.cfile.reader import thread_has_allowance, thread_reads
 from kudu_storage.tablet.scans import served_scan
 
+RWF_NOWAIT = 8
 ROWS = [(row, f"row {row}") for row in range(2000)]
 CHANGED = [(row, "changed") for row in range(0, 2000, 300)]
 
@@ -57,14 +60,13 @@ async def bytes_read_by_the_loop(caller, tablet, **fields):
 
 
 def require_reads_without_waiting(tablet):
+    """Like the product, this does without os.preadv(), which has no flags in a Python built for an old C library."""
+    byte = ctypes.c_char()
+    part = (ctypes.c_size_t * 2)(ctypes.addressof(byte), 1)
     with next(Path(tablet.path).rglob("*.data")).open("rb") as file:
-        file.read(1)
-        try:
-            os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
-        except BlockingIOError:
-            pass        # The flag is supported. The simulated kernel gives this answer at random.
-        except OSError as error:
-            pytest.skip(f"this file system cannot read without waiting: {error}")
+        count = ctypes.CDLL(None, use_errno=True).preadv2(file.fileno(), part, 1, ctypes.c_int64(0), RWF_NOWAIT)
+    if count < 0 and ctypes.get_errno() != errno.EAGAIN:
+        pytest.skip(f"this file system cannot read without waiting: {os.strerror(ctypes.get_errno())}")
 
 
 @pytest.mark.real_time

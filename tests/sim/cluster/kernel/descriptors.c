@@ -78,9 +78,23 @@ EXPORT int poll(struct pollfd *fds, nfds_t size, int timeout_ms) {
     return WAIT_UNTIL_READY(ready_among(fds, size), timeout_ms);
 }
 
+/* Since Python 3.15, select.poll() calls this. */
+EXPORT int ppoll(struct pollfd *fds, nfds_t size, const struct timespec *timeout, const sigset_t *mask) {
+    count_io_call();
+    if (!IS_SIMULATED)
+        return REAL(ppoll)(fds, size, timeout, mask);
+    int64_t timeout_ms = timeout ? (duration_of(timeout) + MS - 1) / MS : -1;
+    return WAIT_UNTIL_READY(ready_among(fds, size), timeout_ms);
+}
+
 /* What programs that are built with _FORTIFY_SOURCE call. */
 EXPORT int __poll_chk(struct pollfd *fds, nfds_t size, int timeout_ms, size_t capacity) {
     return poll(fds, MIN(size, capacity / sizeof *fds), timeout_ms);
+}
+
+EXPORT int __ppoll_chk(struct pollfd *fds, nfds_t size, const struct timespec *timeout, const sigset_t *mask,
+                       size_t capacity) {
+    return ppoll(fds, MIN(size, capacity / sizeof *fds), timeout, mask);
 }
 
 /* The standard error of all processes is the timeline. Each write gets the simulation's time and the host's name. */
