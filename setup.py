@@ -192,11 +192,11 @@ def spare_glue(code: str) -> str:
     def mark(start: str, name: str, marks: str) -> str:
         return re.sub(rf"\nstatic {start}(?=[\w *]*?\b{name})", f"\nstatic {marks} ", code)
 
-    code = mark("(?:CYTHON_INLINE )?", rf"__[Pp]yx_+(?:{COLD_HELPERS})\(", "CYTHON_UNUSED CYTHON_SMALL_CODE")
+    code = mark("(?:CYTHON_INLINE )?", rf"__[Pp]yx_+(?:{COLD_HELPERS})\(", "CYTHON_SMALL_CODE")
     # The other helpers, the wrappers that read arguments, properties, and the slots of types.
     code = mark("(?!CYTHON_)", r"__(?:Pyx|pyx_(?:pw|[gs]etprop|tp|sq|mp)_)\w+\(", GLUE[0])
-    # The compiler still inlines the helpers that are small.
-    code = mark("CYTHON_INLINE ", r"__Pyx\w+\(", "CYTHON_UNUSED")
+    # The compiler still inlines the helpers that are small. In C23, CYTHON_UNUSED cannot stand after `static`.
+    code = mark("CYTHON_INLINE ", r"__Pyx\w+\(", "__attribute__((unused))")
     # Bodies of `def` functions without a loop. Only a function's last line begins with a brace.
     return mark("", r"__pyx_(?:pf|gb)_\w+\(.*\{\n(?:(?!\}| *(?:for|while) \().*\n)*+\}\n", GLUE[0])
 
