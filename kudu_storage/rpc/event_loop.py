@@ -28,6 +28,7 @@ class _RunningLoopLock:
     def __init__(self) -> None:
         self._lock = _turn_locks.setdefault(threading.get_native_id(), threading.RLock())
         self._outer: asyncio.AbstractEventLoop | None = None        # the program's own running loop
+        self._outer_task: asyncio.Task[Any] | None = None           # Since Python 3.14, a thread has one current task.
 
     def take(self, loop: asyncio.AbstractEventLoop | None) -> None:
         """The caller holds the lock afterwards, even if this raises because its greenlet was killed or timed out."""
@@ -39,12 +40,17 @@ class _RunningLoopLock:
             except BaseException as error:
                 thrown = error
         self._outer = events._get_running_loop()
+        self._outer_task = None if self._outer is None else asyncio.current_task(self._outer)
+        if self._outer_task is not None:
+            asyncio._leave_task(self._outer_task.get_loop(), self._outer_task)
         events._set_running_loop(loop)
         if thrown is not None:
             raise thrown
 
     def give_back(self) -> None:
         events._set_running_loop(self._outer)
+        if self._outer_task is not None:
+            asyncio._enter_task(self._outer_task.get_loop(), self._outer_task)
         self._lock.release()
 
     def poll_without(self, poll: Callable[[int | None], list[tuple[int, int]]],
