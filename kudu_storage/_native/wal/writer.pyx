@@ -275,7 +275,7 @@ cdef class LogWriter:
                   int64_t last_term=0, int64_t next_index=1, uint64_t last_timestamp=0, double idle_s=5.0,
                   bint zero_ahead=True, tuple lock=(0, 0), Truncations truncations=None, Disk disk not None=Disk(),
                   ServerKey key=None):
-        cdef bytes encoded = path.encode("utf-8", "surrogateescape")
+        cdef bytes encoded = os.fsencode(path)
         self.path = path
         self.disk = disk
         self.core = core_new(disk.ops, disk.context, PyBytes_AS_STRING(encoded))
