@@ -29,7 +29,7 @@ from consensus.transport.client_wire import (
 )
 from consensus.transport.peers import default_options
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.value_json import encode_value
@@ -172,8 +172,8 @@ class Session:
             try:
                 if attempts.queries is not None:
                     if address not in attempts.queries:
-                        attempts.queries[address] = self._loop.create_task(
-                            channel.call(method, message, timeout_s=None if left_s == math.inf else left_s))
+                        attempts.queries[address] = start_task(
+                            channel.call(method, message, timeout_s=None if left_s == math.inf else left_s), self._loop)
                     reply = await self._reply_to_query(address, attempts.queries, timeout_s)
                 else:
                     # Channel.call() does the same in two more coroutines, so it serves only to wait for room.
@@ -217,7 +217,7 @@ class Session:
                     if query.done():
                         del queries[other]
                 if not done:
-                    probe = self._loop.create_task(self._has_leader(address, silent_s / 2))
+                    probe = start_task(self._has_leader(address, silent_s / 2), self._loop)
                 elif probe in done:
                     if not probe.result():
                         raise CallTimeout(f"the member has shown no leader within {silent_s:.3g} s")

@@ -27,6 +27,7 @@ from consensus.transport.ports import TabletCopier
 from consensus.transport.routes import Route
 from consensus.transport.wire import encode_vote_refusal, encode_vote_response
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
@@ -100,7 +101,7 @@ class Tombstone:
 
     def _received(self, _: str, message: object, call: IncomingCall | None) -> None:
         if isinstance(message, VoteRequest) and call is not None:
-            task = asyncio.create_task(self._vote(message, call))
+            task = start_task(self._vote(message, call))
             self._votes.add(task)
             task.add_done_callback(self._votes.discard)
 

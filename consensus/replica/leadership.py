@@ -6,6 +6,7 @@ import contextlib
 from types import TracebackType
 from typing import TYPE_CHECKING
 
+from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import NotLeader, ReplicaError
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class Leadership:
         task = asyncio.current_task()
         assert task is not None
         self._task, self._cancel_count = task, task.cancelling()
-        self._watch = asyncio.create_task(self._cancel_at_end_of(term))
+        self._watch = start_task(self._cancel_at_end_of(term))
         return term
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,

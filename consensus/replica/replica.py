@@ -72,7 +72,7 @@ from consensus.transport.names import check_name
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.sizes import parse_bytes
@@ -396,7 +396,7 @@ class RaftReplica(ReplicaCalls):
             await self._close_files(quietly=self._life is Life.FAILED)
             return
         if self._closing is None:
-            self._closing = self._loop.create_task(self._close())
+            self._closing = start_task(self._close(), self._loop)
         elif self._closing.done():
             return
         await shielded(self._closing)         # it completes even if the caller is cancelled
@@ -635,7 +635,7 @@ class RaftReplica(ReplicaCalls):
         return self._open()
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work)
+        task = start_task(work, self._loop)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

@@ -20,7 +20,7 @@ from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
 from kudu_storage.background.blocking import in_thread, to_the_end
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
@@ -142,7 +142,7 @@ class SnapshotManager:
         self.discard(replaced)
 
     def _begin(self) -> asyncio.Task[OpId]:
-        self._task = self._loop.create_task(self._take())
+        self._task = start_task(self._take(), self._loop)
         self._task.add_done_callback(self._ended)
         return self._task
 

@@ -30,6 +30,7 @@ from consensus.replica.apply_errors import detach, is_deterministic
 from consensus.replica.outcomes import first_state_outcome
 from consensus.replica.request_table import RequestKey, RequestTable
 from kudu_storage._native.wal.operations import Operation
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, Unsupported, WrongType
 from kudu_storage.wal.log_batches import NativeRun
@@ -296,7 +297,7 @@ class MachineApplier(ApplierBase):
     # -- an asynchronous machine ---------------------------------------------------------------------------------------
     def _await(self, coroutine: Coroutine[Any, Any, Any] | None, results: list[Any]) -> None:
         self._busy = self._is_waiting = True
-        self._task = self._loop.create_task(self._apply_async(coroutine, results))
+        self._task = start_task(self._apply_async(coroutine, results), self._loop)
         if coroutine is not None:       # The task may be cancelled before its first step.
             self._task.add_done_callback(lambda _: coroutine.close())
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.transport.names import Names
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, ReplicaError
 

@@ -9,7 +9,7 @@ from typing import Any, Self
 from consensus.transport.addresses import join_address
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.base.server import ServerBase
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import keeps_former_module
 
@@ -110,7 +110,7 @@ class Server(ABC):
         if self._starting is not None or self._stopping is not None:
             raise InvalidArgument("a server can be started only once",
                                   advice=f"a new {type(self).__name__} with the same flags")
-        self._starting = asyncio.create_task(self._start())
+        self._starting = start_task(self._start())
         try:
             await shielded(self._starting)    # a thread that is locking the directories cannot be cancelled
         except BaseException:
@@ -122,7 +122,7 @@ class Server(ABC):
 
         Rows in memory are not flushed. The next start replays them from the WAL.
         """
-        self._stopping = self._stopping or asyncio.create_task(self._stop())
+        self._stopping = self._stopping or start_task(self._stop())
         await shielded(self._stopping)
 
     async def _stop(self) -> None:

@@ -26,6 +26,7 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_storage._native.base import arena, buffer_pool, heap
 from kudu_storage._native.wal import batch
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.former_names import logger_name
 from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
@@ -74,7 +75,7 @@ class MemoryLimit:
         self.cache_bytes = min(self._flags["block_cache_capacity_mb"] * MIB, limit // 4 if limit > 0 else _NO_LIMIT)
         self._flags.watch(self._apply_flag, ["memory_limit_hard_bytes"])
         if self.process is not None:
-            self._task = asyncio.create_task(self._run(self.process))
+            self._task = start_task(self._run(self.process))
 
     def govern_tablets(self, shared: Shared) -> None:
         """Include the caches of the server's tablets."""

@@ -24,6 +24,7 @@ from kudu_servers.base.event_loop import ServerLoop
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.base.systemd import keep_systemd_informed
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
@@ -84,7 +85,7 @@ async def _serve(server: Server, writers: list[logging.Handler]) -> None:
         loop.add_signal_handler(number, stop, number)
     with _handling_sighup(loop, reload):
         async with server:
-            informing = asyncio.create_task(keep_systemd_informed(server))
+            informing = start_task(keep_systemd_informed(server))
             await stopping.wait()
             informing.cancel()
     if server.failure is not None:

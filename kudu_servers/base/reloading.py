@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
 
@@ -119,7 +120,7 @@ class Reloader:
         if await in_thread(lambda: any(Path(path).is_fifo() for path in watch.paths)):
             return watch        # a pipe can be read only once
         self.watches.append(watch)
-        self._tasks.append(asyncio.create_task(watch.run(self._interval_s)))
+        self._tasks.append(start_task(watch.run(self._interval_s)))
         return watch
 
     def request(self) -> None:

@@ -16,6 +16,7 @@ from typing import Final
 
 from kudu_servers.base.flags import Flags
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -81,7 +82,7 @@ class SpaceMonitor:
         self._directories = directories
         self._spaces = await in_thread(self._measure)
         self._flags.watch(self._apply_flags)
-        self._task = asyncio.create_task(self._run(retry_deletions))
+        self._task = start_task(self._run(retry_deletions))
 
     def close(self) -> None:
         if self._task is not None:

@@ -46,6 +46,7 @@ from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import logger_name
@@ -218,7 +219,7 @@ class CatalogManager:
             return self.tablet is tablet, tablet.member.raft.state.term if tablet.is_leader else 0
 
         rows, first_role = SysCatalog(tablet, self.base.flags["max_cell_size_bytes"]), role()
-        duty = self._role_task = asyncio.create_task(self._lead(rows) if tablet.is_leader else self._follow(rows))
+        duty = self._role_task = start_task(self._lead(rows) if tablet.is_leader else self._follow(rows))
         duty.add_done_callback(lambda _: self.changed.notify())
         try:
             await self.changed.until(lambda: duty.done() or role() != first_role, None)
@@ -251,9 +252,9 @@ class CatalogManager:
             self.changed.notify()
             _log.info("this master is now the leader of cluster %s in term %d, with %d tables", self.cluster_id,
                       leader.term, len(leader.catalog.by_name))
-            tasks = [asyncio.create_task(run_background_tasks(leader)),
-                     asyncio.create_task(run_range_policies(leader)),
-                     asyncio.create_task(self._refresh_keys_forever(rows, True))]
+            tasks = [start_task(run_background_tasks(leader)),
+                     start_task(run_range_policies(leader)),
+                     start_task(self._refresh_keys_forever(rows, True))]
             await asyncio.gather(*tasks)
         finally:
             for task in tasks:
@@ -267,8 +268,8 @@ class CatalogManager:
         while not self.cluster_id:
             await asyncio.sleep(pause_s := doubled_s(pause_s, _TICK_S))
             self.cluster_id = "".join(entry.cluster_id for entry in (await rows.read(Entry.CLUSTER_ID)).values())
-        tasks = [asyncio.create_task(self._refresh_keys_forever(rows, False)),
-                 asyncio.create_task(self._retention_clocks.follow(rows))]
+        tasks = [start_task(self._refresh_keys_forever(rows, False)),
+                 start_task(self._retention_clocks.follow(rows))]
         try:
             # gather() would cancel them too, and a second cancellation would end their wait for a reading thread.
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -18,6 +18,7 @@ from typing import Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.master.group import Group
+from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import InvalidArgument, RpcError
 from kudu_storage.former_names import logger_name
 
@@ -45,7 +46,7 @@ class PeerCheck:
         if not members or uuid in members or uuid in self._confirmed:
             return None
         if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(self._ask_about(uuid, members))
+            self._asking = start_task(self._ask_about(uuid, members))
         return TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
                              f"master {uuid} is not a member of the Raft configuration of this master's catalog")
 

@@ -25,6 +25,7 @@ from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
 from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import Timeout
 from kudu_storage.former_names import keeps_former_module, logger_name
@@ -111,10 +112,10 @@ class Master(Server):
         await base.listen()
         _log.info("%s: master %s listens on %s, with its catalog in %s", VERSION, self.uuid,
                   ", ".join(join_address(*bound) for bound in base.bound), base.roots.wal_root)
-        running = asyncio.create_task(self._run(has_new_uuid))
+        running = start_task(self._run(has_new_uuid))
         parts.push_async_callback(asyncio.wait, [running])
         parts.callback(running.cancel)
-        parts.callback(asyncio.create_task(self._history.run()).cancel)
+        parts.callback(start_task(self._history.run()).cancel)
         base.web.serve(self.pages)
 
     def _make_pages(self) -> Any:

@@ -26,7 +26,7 @@ from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
 from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
@@ -359,7 +359,7 @@ def _parse_superblock(data: bytes, source: str) -> pb.TabletSuperBlockPB:
 
 async def all_or_none(work: Iterable[Coroutine[Any, Any, None]]) -> None:
     """Run the coroutines concurrently. If one fails, cancel the others and raise its error once they have ended."""
-    tasks = [asyncio.ensure_future(part) for part in work]
+    tasks = [start_task(part) for part in work]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
         for task in done:

@@ -16,7 +16,7 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import RemoteSource
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
 from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
@@ -57,7 +57,7 @@ class FolderCopier:
             return CopyDenial.TOO_MANY
         loop = asyncio.get_running_loop()
         begun: asyncio.Future[None] = loop.create_future()
-        self._running[tablet_id] = loop.create_task(self._copy(request, begun))
+        self._running[tablet_id] = start_task(self._copy(request, begun), loop)
         try:
             await shielded(begun)         # the copy continues even if the RPC is cancelled
         except ReplicaNewer:

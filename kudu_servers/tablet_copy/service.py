@@ -35,7 +35,7 @@ from kudu_servers.tablet_copy.wire import (
     refusal,
 )
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound

@@ -29,7 +29,7 @@ from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_manager.quiescing import quiesce_replicas
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
 from kudu_storage.former_names import logger_name
@@ -101,7 +101,7 @@ class TabletManager:
             return
         self.host.quiescing = on
         if on:
-            self._quiescing = asyncio.create_task(
+            self._quiescing = start_task(
                 quiesce_replicas(self.tablets(), lambda tablet: self.find(tablet.tablet_id) is tablet))
             return
         self._cancel_quiescing()
@@ -131,7 +131,7 @@ class TabletManager:
     def start(self) -> None:
         """Start bootstrapping the replicas, the cheapest first, which minimizes the mean wait."""
         for _ in range(self._opens_max):
-            self._keep(asyncio.create_task(self._open_waiting()))
+            self._keep(start_task(self._open_waiting()))
 
     @property
     def unopened_count(self) -> int:
@@ -178,7 +178,7 @@ class TabletManager:
         self._cancel_retry(replica.tablet_id)
         delay_s = replica.backoff.next_delay_s(error, time.monotonic())
         _log.info("%s: reopening the failed replica in %.1f s", replica, delay_s)
-        self._retries[replica.tablet_id] = asyncio.create_task(self._retry(replica.tablet_id, delay_s))
+        self._retries[replica.tablet_id] = start_task(self._retry(replica.tablet_id, delay_s))
 
     async def _retry(self, tablet_id: str, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
@@ -213,7 +213,7 @@ class TabletManager:
         """Run a transition in its own task (M2), whose result is the exception that the steps raised, if any."""
         self.replicas[replica.tablet_id], replica.transition = replica, transition
         self._cancel_retry(replica.tablet_id)
-        return self._keep(asyncio.create_task(self._transit(replica, steps)))
+        return self._keep(start_task(self._transit(replica, steps)))
 
     def _keep(self, task: asyncio.Task[Any]) -> asyncio.Task[Any]:
         self._tasks.add(task)

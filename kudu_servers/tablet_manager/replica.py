@@ -31,7 +31,7 @@ from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
@@ -222,7 +222,7 @@ class ManagedReplica:
         tablet, self.tablet = self.tablet, None
         if tablet is not None:
             self.stored.superblock = tablet.superblock
-            self._closing = asyncio.create_task(self._close(tablet))
+            self._closing = start_task(self._close(tablet))
 
     async def _close(self, tablet: ReplicatedTablet) -> None:
         try:

@@ -25,7 +25,7 @@ from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import ProposerBase
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded

@@ -18,7 +18,7 @@ from kudu_servers.tablet_replica._machine import MachineBase
 from kudu_servers.tablet_replica._proposer import Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.opid import OpId
 from kudu_storage.local_replica.replicated import Applied
 from kudu_storage.local_replica.replicated.store import ReplicaStore

@@ -20,7 +20,7 @@ from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._proposer import ProposerBase
 from kudu_servers.tablet_replica.decider import Decider
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.local_replica.replicated import Proposal

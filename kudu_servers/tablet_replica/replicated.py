@@ -40,7 +40,7 @@ from kudu_servers.tablet_replica.read_gate import ReadGate
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_servers.tablet_replica.slow_log import SlowLog, SyncLatency
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
@@ -164,14 +164,14 @@ class ReplicatedTablet:
         self.member.end(why)
         self._shared.option_watchers.discard(self._apply_options)
         self._inject_log_latency(None)
-        self._leaving = self._shared.loop.create_task(self._transport.stop())
+        self._leaving = start_task(self._transport.stop(), self._shared.loop)
 
     async def close(self) -> OpId:
         """Stop the replica, close its files, and return its last logged OpId. A second call waits for the first."""
         if self._closing is None:
             if self._ended_by is None:
                 self._end("the replica is shutting down")
-            self._closing = self._shared.loop.create_task(self._close())
+            self._closing = start_task(self._close(), self._shared.loop)
         return await shielded(self._closing)
 
     async def _close(self) -> OpId:

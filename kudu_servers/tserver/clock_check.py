@@ -19,6 +19,7 @@ from typing import Final
 
 from consensus.transport.identity import GENERIC
 from kudu_servers.base.generic import CLOCK_SERVICE
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import RemoteError, RpcError
@@ -66,7 +67,7 @@ class ClockCheck:
         """Hold the clock back if it is ahead of that of every master that responds. Returns whether any did."""
         loop = asyncio.get_running_loop()
         began = loop.time()
-        asking = [asyncio.create_task(self._time_us(master)) for master in self._masters]
+        asking = [start_task(self._time_us(master)) for master in self._masters]
         latest_us = 0
         try:
             for response in asyncio.as_completed(asking):

@@ -22,6 +22,7 @@ from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.admin.rebalancing.machines import put_machine
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -54,7 +55,7 @@ class Heartbeater:
         self._full_at = 0.0         # when the next full report is due
         # The interval that has begun may be very long, as after a decommission that has failed.
         base.flags.watch(self._due.set, ["heartbeat_interval_ms"])
-        self._task = asyncio.create_task(self._run())
+        self._task = start_task(self._run())
 
     def changed(self, tablet_id: str) -> None:
         self._changed.add(tablet_id)

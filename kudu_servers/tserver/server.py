@@ -46,6 +46,7 @@ from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.admin.rebalancing.machines import MACHINE_NAME
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
@@ -165,7 +166,7 @@ class TabletServer(Server):
         relocation.start(has_masters=bool(self._masters))
         self.manager.start()
         vitals = VitalsMonitor(base, self.manager, self._scans)
-        parts.callback(asyncio.create_task(self._keep_measuring(vitals)).cancel)
+        parts.callback(start_task(self._keep_measuring(vitals)).cancel)
         self._heartbeaters = [Heartbeater(master, base, self._reports, self._joined, clock_check, vitals, relocation)
                               for master in self._masters]
         for heartbeater in self._heartbeaters:
@@ -181,7 +182,7 @@ class TabletServer(Server):
             for replica in self.manager.replicas.values() if replica.stored.consensus is not None))
         if base.clock.is_held_back():       # Kudu's masters would reject the next start's lower instance_seqno
             base.endpoint.instance_seqno = base.endpoint.service.instance_seqno = to_micros(base.clock.reading())
-        self._parts.callback(asyncio.create_task(clock_check.run()).cancel)
+        self._parts.callback(start_task(clock_check.run()).cancel)
         return clock_check
 
     async def _find_replicas(self) -> TabletManager:

@@ -14,6 +14,7 @@ from kudu_storage.admin.health import Survey, SurveyedServer, SurveyedTable, Tro
 from kudu_storage.admin.placement import PlacedTablet
 from kudu_storage.admin.single_server import TABLET_SERVER, SingleServer
 from kudu_storage.admin.survey import trouble_of
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.errors import ClusterError
@@ -134,7 +135,7 @@ class _Summing:
         """Checksum the tablets. Returns the reason if the run ended early, otherwise None."""
         loop, settings = asyncio.get_running_loop(), self._settings
         began_at = moved_at = loop.time()
-        task, rows = loop.create_task(self._all(work)), 0
+        task, rows = start_task(self._all(work), loop), 0
         try:
             while True:
                 done, _ = await asyncio.wait((task,), timeout=min(_LOOK_S, settings.timeout_s, settings.idle_timeout_s))

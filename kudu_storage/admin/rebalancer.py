@@ -40,6 +40,7 @@ from kudu_storage.admin.rebalancing.sizes import Swap, SwapPlanner, Usage
 from kudu_storage.admin.remote_replicas import data_state_of
 from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.admin.survey import SurveySettings, survey
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -375,7 +376,7 @@ class Rebalancer:
         age = Deadline(math.inf if self._settings.free_percent_min is None else _PLAN_AGE_S_MAX)
         try:
             while running or schedule.waiting_count:
-                running |= {asyncio.create_task(self._move(move)): move for move in schedule.start_more()}
+                running |= {start_task(self._move(move)): move for move in schedule.start_more()}
                 self._on_progress(self.moved_count, len(running) + schedule.waiting_count)
                 done, _ = await asyncio.wait(running, timeout=_RESURVEY_S, return_when=asyncio.FIRST_COMPLETED)
                 if not done:

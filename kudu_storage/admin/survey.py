@@ -23,6 +23,7 @@ from kudu_storage.admin.health import (
 from kudu_storage.admin.placement import tablet_of, tablets_of
 from kudu_storage.admin.rebalancing.machines import machine_of
 from kudu_storage.admin.single_server import SingleServer, is_unauthorized
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -75,7 +76,7 @@ def trouble_of(error: KuduStorageError) -> Trouble:
 async def survey(cluster: Cluster, settings: SurveySettings) -> Survey:
     """Collect the state of all servers. Their errors are recorded in the survey, not raised."""
     asking = _Asking(cluster, settings)
-    leader = asyncio.ensure_future(cluster.masters.leader(Deadline(settings.timeout_s)))
+    leader = start_task(cluster.masters.leader(Deadline(settings.timeout_s)))
     try:
         found = Survey(await asking.each(cluster.masters.addresses, asking.master))
         await leader

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
@@ -112,7 +113,7 @@ class TableReading:
                 await first.open()
                 for scan, _ in self._waiting:
                     scan.snapshot = first.snapshot
-            tasks = [asyncio.create_task(self._read_tablets()) for _ in range(self._at_once)]
+            tasks = [start_task(self._read_tablets()) for _ in range(self._at_once)]
             await asyncio.gather(*tasks)
         except KuduStorageError as error:
             self._failure = error

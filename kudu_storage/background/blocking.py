@@ -14,8 +14,6 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kudu_storage.background.shielding import shielded
-
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Future
     from concurrent.futures import Executor
@@ -39,6 +37,8 @@ def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor |
 async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
     """Like `in_thread()`, but a cancellation takes effect only once the function has ended."""
     import asyncio
+
+    from kudu_storage.background.tasks import shielded
 
     running = in_thread(function, *arguments, executor=executor)
     try:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import StoredBackup, backups_in, entries_of, open_backup
 from kudu_storage.backup.encryption import Keys
@@ -214,7 +214,7 @@ class _Writer:
                 await self._write_tablet(tablet)
 
         self._applied = self._applied or await self._continued_points()
-        tasks = [asyncio.create_task(take_tablets()) for _ in range(_TABLETS_AT_ONCE)]
+        tasks = [start_task(take_tablets()) for _ in range(_TABLETS_AT_ONCE)]
         try:
             await asyncio.gather(*tasks)
         finally:

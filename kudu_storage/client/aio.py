@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
@@ -380,7 +381,7 @@ class Batches(Generic[_Batch]):
 
 
 def _close(loop: asyncio.AbstractEventLoop, scan: TableScan) -> None:
-    closing = loop.create_task(scan.close(), name="close a scan")
+    closing = start_task(scan.close(), loop, name="close a scan")
     _closing.add(closing)               # a loop holds its tasks weakly
     closing.add_done_callback(_closing.discard)
 

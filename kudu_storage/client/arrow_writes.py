@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol, TypeVar
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
@@ -60,7 +61,7 @@ class _Stream:
 
     async def put(self, batch: RowBatch) -> None:
         """Send a batch, and return when another may be sent."""
-        self._sent.add(asyncio.get_running_loop().create_task(self._write(batch)))
+        self._sent.add(start_task(self._write(batch)))
         while len(self._sent) >= IN_FLIGHT_MAX:
             await self._await_responses(asyncio.FIRST_COMPLETED)
 

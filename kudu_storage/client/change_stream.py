@@ -5,6 +5,7 @@ import asyncio
 from typing import TYPE_CHECKING, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage.background.tasks import start_task
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
@@ -111,6 +112,6 @@ class AsyncChangeStream:
 
 
 def _close(feed: ChangeFeed) -> None:
-    closing = asyncio.create_task(feed.close(), name="close a change stream")
+    closing = start_task(feed.close(), name="close a change stream")
     _closing.add(closing)       # a loop holds its tasks weakly
     closing.add_done_callback(_closing.discard)

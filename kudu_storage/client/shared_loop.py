@@ -26,6 +26,7 @@ from contextlib import suppress
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.direct_calls import DIRECT_S, DirectCall
 from kudu_storage.errors import CalledWithin, RpcError
 from kudu_storage.rpc.connection import Reply
@@ -51,7 +52,7 @@ class _Job(Generic[_Result]):
 
     def begin(self, loop: EventLoop) -> None:
         assert self._work is not None
-        self._task = loop.create_task(self._work)
+        self._task = start_task(self._work, loop)
         self._task.add_done_callback(self._ended)
         self.is_submitted = True
 

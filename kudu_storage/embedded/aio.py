@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import to_the_end
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.common.arguments import seconds
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.read_api import column_of

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.errors import WaitTimeout
 
 _T = TypeVar("_T")

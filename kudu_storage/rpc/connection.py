@@ -23,7 +23,7 @@ from contextlib import suppress
 from typing import TypeAlias
 
 from kudu_storage.background.blocking import in_daemon_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     BadFrame,
@@ -142,8 +142,8 @@ class ClientConnection(Calling):
         self._host = host
         self.peer_text = f"{host}:{port}"
         self._setup_timer = self._loop.call_later(self.options.connect_s, self._setup_expired)
-        self._open_task = self._loop.create_task(self._connect(dialer or Dialer(self._loop, host, port)),
-                                                 name=f"connect to {self.peer_text}")
+        self._open_task = start_task(self._connect(dialer or Dialer(self._loop, host, port)), self._loop,
+                                     name=f"connect to {self.peer_text}")
 
     async def _connect(self, dialer: Dialer) -> None:
         try:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kudu_storage.background.blocking import in_daemon_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 
 RESOLVE_AGAIN_S: Final = 1.0
 NEXT_ADDRESS_S: Final = 0.25        # RFC 8305's connection attempt delay
@@ -50,7 +50,7 @@ class Dialer:
                         error = failed
                         continue
                     sock.setblocking(False)
-                    attempts[self._loop.create_task(self._loop.sock_connect(sock, address))] = sock, str(address[0])
+                    attempts[start_task(self._loop.sock_connect(sock, address), self._loop)] = sock, str(address[0])
                 done, _ = await asyncio.wait(attempts, timeout=NEXT_ADDRESS_S, return_when=asyncio.FIRST_COMPLETED)
                 for attempt in done:
                     try:

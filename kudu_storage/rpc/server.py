@@ -27,6 +27,7 @@ from functools import partial
 from typing import Any, Final
 
 from kudu_storage.background.blocking import in_daemon_thread, in_thread
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
 from kudu_storage.process.parent_sockets import keep_from_children
@@ -272,7 +273,7 @@ class ServerConnection(Serving):
                 requests.set_exception(error)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work)
+        task = start_task(work, self._loop)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
@@ -59,7 +60,7 @@ class RowWriter:
         """Queue a request that has one outcome: that of a single operation, or of an atomic batch."""
         self._waiting.append(request := _Request(operations, [], timeout_s))
         if self._sender is None:
-            self._sender = self._loop.create_task(self._send_all(), name="write rows")
+            self._sender = start_task(self._send_all(), self._loop, name="write rows")
         return self._new_future(request)
 
     async def flush(self) -> None:

@@ -12,7 +12,10 @@ JOBS = {
         r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
     "limit a wait: asyncio.timeout(), because wait_for() loses cancellations in Python 3.11": (
         r"(?<!`)asyncio\.wait_for\(", set()),
-    "protect work from a cancellation: background/shielding.py": (r"(?<!`)asyncio\.shield\(", set()),
+    "protect work from a cancellation: background/tasks.py": (r"(?<!`)asyncio\.shield\(", set()),
+    "start a task: background/tasks.py": (r"(?<!`asyncio)\.(create_task|ensure_future)\(", {
+        "background/tasks.py",
+        "admin/checksums.py"}),     # It has a TaskGroup.
     "run hooks at a fork: process/forks.py": (r"register_at_fork\(", {
         "process/forks.py",
         "process/parent_sockets.py",            # It also acts before a fork.

@@ -18,6 +18,7 @@ from consensus.transport.codes import TabletError
 from kudu_servers.base.server import ServerBase
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.state.tservers import TServer, TServers
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import ConnectionLost, KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -53,7 +54,7 @@ class RetryingTasks:
             self._running[name][1].notify()
         else:
             asked = Signal()
-            self._running[name] = asyncio.create_task(self._run(name, asked)), asked
+            self._running[name] = start_task(self._run(name, asked)), asked
 
     async def _run(self, name: str, asked: Signal) -> None:
         failures = 0

@@ -20,7 +20,7 @@ from kudu_servers.master.rules.schemas import schema_message
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY
 from kudu_storage.local_replica.replicated import Proposal

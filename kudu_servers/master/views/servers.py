@@ -14,6 +14,7 @@ from kudu_servers.master.state.tservers import TServer
 from kudu_servers.master.views.ports import MasterState
 from kudu_servers.pages.metrics import Entity
 from kudu_servers.pages.site import Row, Site
+from kudu_storage.background.tasks import start_task
 from kudu_storage.protos import enum_name, pb
 
 _GLANCE_S: Final = 0.25
@@ -92,7 +93,7 @@ class ServerViews:
         """Like masters(), but a master that does not respond at once has an empty entry."""
         async def ask_all() -> dict[str, pb.ServerEntryPB]:
             waiting = {address: task for address, task in self._asking.items() if not task.done()}
-            asking = self._asking = {address: waiting.get(address) or asyncio.create_task(self._entry_of(address))
+            asking = self._asking = {address: waiting.get(address) or start_task(self._entry_of(address))
                                      for address in self._master_addresses()}
             if new := set(asking.values()).difference(waiting.values()):
                 await asyncio.wait(new, timeout=_GLANCE_S)

@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import Next, after_call
@@ -114,8 +115,8 @@ class ChangeWatch:
                 waiting.response.cancel()
                 waiting = None
             if waiting is None:
-                self._waiting[server] = _Waiting(led, asyncio.create_task(self._call(server, led, since, None),
-                                                                          name="wait for changes"))
+                self._waiting[server] = _Waiting(led, start_task(self._call(server, led, since, None),
+                                                                 name="wait for changes"))
         if not self._waiting:
             await asyncio.sleep(timeout_s)
             return False

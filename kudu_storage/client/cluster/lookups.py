@@ -22,6 +22,7 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
@@ -138,7 +139,7 @@ class Lookup:
         if len(parts) == 1:
             await self._read_part(tablets.tablets[parts[0].tablet], parts[0])
             return
-        reads = [asyncio.create_task(self._read_part(tablets.tablets[part.tablet], part), name="look up keys")
+        reads = [start_task(self._read_part(tablets.tablets[part.tablet], part), name="look up keys")
                  for part in parts]
         try:
             await asyncio.gather(*reads)

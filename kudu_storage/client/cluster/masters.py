@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
 
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -97,7 +98,7 @@ class Masters:
         return self._leader
 
     async def _ask_all(self) -> Leader:
-        asked = {asyncio.ensure_future(self._ask(address)): address for address in self._candidates()}
+        asked = {start_task(self._ask(address)): address for address in self._candidates()}
         outstanding = set(asked)
         polls: set[asyncio.Task[Leader | None]] = set()
         troubles: list[RpcError] = []
@@ -114,7 +115,7 @@ class Masters:
                     if found is not None:
                         self._leader = found
                         return found
-                    polls.add(asyncio.ensure_future(self._poll(asked[finished])))
+                    polls.add(start_task(self._poll(asked[finished])))
         finally:
             for one in (*asked, *polls):
                 one.cancel()

@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded, start_task
 
 _T = TypeVar("_T")
 
@@ -20,7 +20,7 @@ class SharedTask(Generic[_T]):
     async def result(self, start: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
         """Wait for the task in progress, or else for a new one."""
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(start())
+            self._task = start_task(start())
             self._task.add_done_callback(self._forget)
         self._waiter_count += 1
         try:

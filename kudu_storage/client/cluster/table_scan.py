@@ -19,7 +19,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics

@@ -32,6 +32,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.kudu_columnar import decode_columnar
 from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
+from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -352,7 +353,7 @@ class TabletScan:
         return self._await(server, self._ask(server, deadline))
 
     def _await(self, server: TabletServer, asking: Coroutine[Any, Any, Answer]) -> _ScanCall:
-        response = asyncio.get_running_loop().create_task(asking, name="ask for rows")
+        response = start_task(asking, name="ask for rows")
         response.add_done_callback(_seen)
         self._ahead = _ScanCall(server, response)
         return self._ahead

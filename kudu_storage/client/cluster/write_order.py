@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kudu_storage.background.shielding import shielded
+from kudu_storage.background.tasks import shielded
 from kudu_storage.errors import ClusterError
 
 

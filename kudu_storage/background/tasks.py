@@ -1,10 +1,23 @@
-"""Waits for work that must go on when its caller is cancelled."""
+"""Starts tasks and shields them, in the same way on all versions of Python and with any task factory."""
 from __future__ import annotations
 
-from collections.abc import Awaitable
-from typing import TypeVar
+import asyncio
+from collections.abc import Awaitable, Coroutine
+from typing import Any, TypeVar
 
 _T = TypeVar("_T")
+
+
+def start_task(work: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop | None = None, *,
+               name: str | None = None) -> asyncio.Task[_T]:
+    """Return a task that has not begun yet, so that the caller can record it first. `loop` defaults to the running one.
+
+    With `asyncio.eager_task_factory`, a task of `create_task()` may even have ended when that call returns.
+    """
+    loop = loop or asyncio.get_running_loop()
+    if loop.get_task_factory() is None:
+        return loop.create_task(work, name=name)
+    return asyncio.Task(work, loop=loop, name=name)
 
 
 async def shielded(work: Awaitable[_T]) -> _T:
@@ -13,8 +26,6 @@ async def shielded(work: Awaitable[_T]) -> _T:
     In Python 3.14, `asyncio.shield()` logs an error that follows such a cancellation, even if another caller handles
     it. With this function, asyncio logs only an error that no caller retrieves.
     """
-    import asyncio
-
     def wake(_: object) -> None:
         if not ended.done():
             ended.set_result(None)

@@ -1,12 +1,30 @@
-"""Shielded work outlives a cancelled caller, and its error is logged only if nobody retrieves it."""
+"""The package's tasks never begin eagerly, and shielded work outlives a cancelled caller."""
 from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 
 import pytest
+from support.replicas.replica_process import free_addresses
+from support.waiting import WAIT_S, in_loop
 
-from kudu_storage.background.shielding import shielded
+from consensus import RaftReplica, StateMachine
+from kudu_storage.background.tasks import shielded
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs Python 3.12")
+@in_loop
+async def test_a_replica_applies_in_a_loop_with_eager_tasks(tmp_path):
+    class Echo(StateMachine):
+        async def apply(self, op):
+            return op.payload
+
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    async with RaftReplica(tmp_path, me="a", peers=free_addresses("a"), sm=Echo()) as replica:
+        await replica.wait_for_leader(WAIT_S)
+        for payload in b"first", b"second":
+            assert await replica.propose(payload, timeout=WAIT_S) == payload
 
 
 async def waiting_for(work):
