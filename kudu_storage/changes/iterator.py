@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import math
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, NoReturn, Self
 
 from kudu_storage.background.blocking import in_thread
@@ -26,7 +26,7 @@ class ChangeStream:
     def __init__(self, rounds: Rounds) -> None:
         self._rounds = rounds
         # Waiting streams would fill the event loop's own executor. This one starts its thread at the first `async for`.
-        self._executor = ThreadPoolExecutor(1, "kudu change stream")
+        self._executor = futures.ThreadPoolExecutor(1, "kudu change stream")
         self._lock = threading.RLock()      # held during a step
         self._is_closed = False
         self._pacer = Pacer()

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.background.blocking import in_thread
@@ -49,7 +49,7 @@ class SqlThreads:
 
     def __init__(self, cluster: Cluster, connect: Callable[[], Client]) -> None:
         self._cluster, self._connect = cluster, connect
-        self._workers = ThreadPoolExecutor(thread_name_prefix="kudu-storage SQL")
+        self._workers = futures.ThreadPoolExecutor(thread_name_prefix="kudu-storage SQL")
         self._calls: set[_Call] = set()
         self._connecting = threading.Lock()
         self._client: Client | None = None

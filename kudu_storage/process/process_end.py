@@ -17,7 +17,6 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import Any, ClassVar
 
 from kudu_storage.process.forks import after_fork_in_child
@@ -53,9 +52,9 @@ class Finalizer:
         if (found := _finalizers.pop(self, None)) is not None:
             found[1](*found[2])
 
-    def detach(self) -> None:
-        """Cancel the call."""
-        _finalizers.pop(self, None)
+    def detach(self) -> bool:
+        """Cancel the call, and return whether it was still to come."""
+        return _finalizers.pop(self, None) is not None
 
 
 _finalizers: dict[Finalizer, tuple[weakref.ref[object], Callable[..., object], tuple[Any, ...]]] = {}    # oldest first
@@ -136,5 +135,7 @@ weakref.finalize(_AtExit, int)
 _registered = weakref.ref(atexit.register(_AtExit(_end_process)))
 _watch_celery_child()
 after_fork_in_child(_watch_celery_child)
-with suppress(RuntimeError):        # this module was imported while the process ends
+try:
     threading._register_atexit(_schedule_worker_end)     # type: ignore[attr-defined]
+except RuntimeError:    # The process is ending. If an `atexit` function imports this, ours is dropped without a call.
+    atexit.register(_AtExit(_end_process))()

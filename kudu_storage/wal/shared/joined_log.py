@@ -82,8 +82,9 @@ class JoinedLog(Log):
             if self._closed:
                 return
             self._closed = True
-            self._finalizer.detach()
             self._stop_gc.release()
+            if not self._finalizer.detach():        # The process's exit has closed the log already.
+                return
             if self._anchor_record is not None and os.getpid() == self._pid and self._directory.is_own:
                 self._anchor_record.close()
             self._leave()
