@@ -1,6 +1,7 @@
 """Reads Parquet and Arrow files as an Arrow stream, with the table's column names. Imports pyarrow when used."""
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -92,9 +93,9 @@ class ArrowRowsFile:
                 chosen = [schema.names[place] for place in columns or ()]
                 return schema, file.iter_batches(BATCH_ROWS, columns=chosen)
             if kind == "arrow":
-                reader = self._pyarrow.ipc.open_file(self._pyarrow.memory_map(path))
+                reader = self._pyarrow.ipc.open_file(self._pyarrow.memory_map(os.fsencode(path)))
                 return reader.schema, (reader.get_batch(number) for number in range(reader.num_record_batches))
-            reader = self._pyarrow.ipc.open_stream(self._pyarrow.memory_map(path))
+            reader = self._pyarrow.ipc.open_stream(self._pyarrow.memory_map(os.fsencode(path)))
             return reader.schema, iter(reader)
         except (self._pyarrow.ArrowException, OSError) as error:
             raise self._corrupt(error) from error

@@ -40,11 +40,12 @@ class _Part:
 
 def open_parquet(path: str) -> Any:
     """Open a pyarrow.parquet.ParquetFile. Raises pyarrow's errors and OSError."""
-    parquet = import_pyarrow().parquet
-    metadata = parquet.read_metadata(path)
+    pyarrow = import_pyarrow()
+    parquet, file = pyarrow.parquet, pyarrow.OSFile(os.fsencode(path))      # pyarrow would encode the path as UTF-8.
+    metadata = parquet.read_metadata(file)
     # Spark's INT96 timestamps have microseconds. As nanoseconds, pyarrow's default, they overflow after the year 2262.
     is_of_spark = any(key.startswith(b"org.apache.spark.") for key in metadata.metadata or ())
-    return parquet.ParquetFile(path, metadata=metadata, coerce_int96_timestamp_unit="us" if is_of_spark else None)
+    return parquet.ParquetFile(file, metadata=metadata, coerce_int96_timestamp_unit="us" if is_of_spark else None)
 
 
 class ParquetDirectory:

@@ -13,6 +13,7 @@ from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Connection
 from kudu_storage.embedded.shared.messages import REQUEST, RESULT, decode, encode
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
+from kudu_storage.wal.shared.locks import is_stopped
 
 
 class DirectoryStatus(NamedTuple):
@@ -74,11 +75,10 @@ def owner_text(directory: str) -> str:
     if (pid := owner_pid(directory)) is None:
         return "the owner of the shared directory, which does not respond, or a process that takes over"
     why = "does not respond"
-    with contextlib.suppress(OSError):
-        if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] in "Tt":
-            why = "is stopped"
-        elif not os.path.lexists(os.path.join(directory, OWNER_SOCKET_NAME)):
-            why = "has no socket yet, or is opening the files"
+    if is_stopped(pid):
+        why = "is stopped"
+    elif not os.path.lexists(os.path.join(directory, OWNER_SOCKET_NAME)):
+        why = "has no socket yet, or is opening the files"
     return f"the owner of the shared directory, process {pid}, which {why}"
 
 

@@ -41,8 +41,9 @@ def holder_of(fd: int, lock: Lock) -> int:
 
 
 def is_stopped(pid: int) -> bool:
+    # The kernel cuts the name in this file after 15 bytes, also within a character.
     with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] in "Tt"
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in b"Tt"
     return False
 
 
