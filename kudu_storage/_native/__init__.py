@@ -10,6 +10,6 @@ try:
     from kudu_storage._native.base import crc32c as _probe  # noqa: F401
 except ImportError as error:  # pragma: no cover - only on a broken install
     raise ImportError(
-        "kudu_storage was imported without its native modules. In a source checkout run `pip install .` and start "
+        f"kudu_storage cannot load its native modules: {error}. In a source checkout run `pip install .` and start "
         "Python outside the checkout (or `pip install -e .` to work inside it)."
     ) from error
