@@ -27,6 +27,7 @@ from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.protos import pb
 
 _log = logging.getLogger(logger_name(__name__))
@@ -50,7 +51,7 @@ class MetadataFile:
     def open(cls, path: str, first: Config, names: Names, disk: Disk, *, term: int = 0,
              make_origin: Callable[[], Origin] = new_origin) -> MetadataFile:
         """Open the file, or create it with `first` as the committed config. `term` is that of a restored snapshot."""
-        if os.path.exists(path):
+        if exists(path):
             found = cls(path, read_consensus_metadata(path).message, names, disk)
             if not found._is_of_another_list(first, term):
                 found._assign_incarnation()
@@ -175,13 +176,13 @@ class MetadataFile:
 def make_directory(directory: str, disk: Disk) -> None:
     """Durably create a directory and its missing parents, which other replicas may be creating concurrently."""
     missing = []
-    while not os.path.isdir(directory):
+    while not is_dir(directory):
         missing.append(directory)
         directory = os.path.dirname(directory)
     for made in reversed(missing):
         try:
             disk.make_dir(made)
         except DiskError as error:
-            if error.errno != errno.EEXIST or not os.path.isdir(made):
+            if error.errno != errno.EEXIST or not is_dir(made):
                 raise
         disk.sync_dir(os.path.dirname(made))

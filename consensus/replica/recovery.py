@@ -25,6 +25,7 @@ from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame, InvalidArgument, MissingKey
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import KeyProvider
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.wal.log import Log
@@ -108,7 +109,7 @@ def _bytes_after(log: Log, index: int) -> int:
 def _is_lost(wal: str, committed: Config) -> bool:
     """Return whether a log existed and is gone. Its directory is created before the first vote, but its first segment
     only with the first operation. Any committed config after the initial one was such an operation."""
-    return not os.path.isdir(wal) or (committed.opid_index > 0 and not list_segments(wal))
+    return not is_dir(wal) or (committed.opid_index > 0 and not list_segments(wal))
 
 
 def _members_of(scan: LogScan, names: Names) -> Config | None:
@@ -143,8 +144,8 @@ def remove_log(path: str, disk: Disk) -> None:
 
 
 def _check_instance(path: str, uuid: str, me: str, provider: KeyProvider | None, disk: Disk) -> None:
-    if not os.path.exists(path):
-        if provider is not None and os.path.exists(os.path.join(os.path.dirname(path), "consensus-meta")):
+    if not exists(path):
+        if provider is not None and exists(os.path.join(os.path.dirname(path), "consensus-meta")):
             raise MissingKey("the replica's instance file, which holds its server key, is missing", path=path,
                              advice="restore the file, or replace the replica")
         key = None if provider is None else provider.generate()

@@ -22,6 +22,7 @@ from consensus.raft.origin import Origin
 from kudu_storage.background.blocking import to_the_end
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replace_file
 
 _log = logging.getLogger(__name__)
@@ -151,7 +152,7 @@ class RemovalWatch:
         if removal is not None:
             make_directory(os.path.dirname(self._path), self._disk)
             replace_file(self._path, json.dumps(removal._asdict()).encode(), disk=self._disk, verbatim=True)
-        elif os.path.exists(self._path):
+        elif exists(self._path):
             self._disk.unlink(self._path)
             self._disk.sync_dir(os.path.dirname(self._path))
 

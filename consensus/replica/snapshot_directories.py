@@ -23,6 +23,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadChecksum, DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import FileCipher, apply_cipher, content_offset, new_file, read_at
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_writing
 
 _BLOCK_BYTES: Final = 1 * MIB
@@ -147,7 +148,7 @@ class SnapshotDirectories:
         return manifest.name
 
     def is_loading(self) -> bool:
-        return os.path.exists(self._marker)
+        return exists(self._marker)
 
     def set_loading(self, is_loading: bool) -> None:
         """Durably record that a load has begun, or has ended."""

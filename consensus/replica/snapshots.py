@@ -26,6 +26,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import read_content
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replace_file
 
 _MAGIC: Final = b"kuduraft"
@@ -61,7 +62,7 @@ def write_snapshot(path: str, snapshot: StateSnapshot, disk: Disk) -> None:
 
 def read_snapshot(path: str) -> StateSnapshot | None:
     """Return the stored snapshot, or None if there is none. Raises CorruptionError or DiskError."""
-    if not os.path.exists(path):
+    if not exists(path):
         return None
     return decode(read_bytes(path), path)
 

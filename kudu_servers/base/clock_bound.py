@@ -19,6 +19,7 @@ from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.former_names import logger_name
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
 
 FILE: Final = "clock-bound"
@@ -32,7 +33,7 @@ class ClockBound:
 
     def __init__(self, wal_root: Path, clock: HybridClock) -> None:
         self._clock = clock
-        self._is_restart = (wal_root / FILE).exists()
+        self._is_restart = exists(wal_root / FILE)
         self._is_failing = False
         self._file = ReadTimes(str(wal_root), name=FILE, ahead=_AHEAD, sync=False)
         # The clock validates the old bound: one that came from a wrong clock must not stay in the file.

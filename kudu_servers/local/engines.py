@@ -13,6 +13,7 @@ from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, NotFound
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.space import ONE_PERCENT, disk_space
 
 GivenFlags: TypeAlias = Mapping[str, object] | Iterable[str]
@@ -69,7 +70,7 @@ def find_engine(name: str) -> Engine:
         raise InvalidArgument(f'engine must be "ours" or "real", not {name!r:.40}')
     programs = {kind: _real_program(f"kudu-{kind}") for kind in _KINDS}
     libraries, environment = programs["master"].parent.parent / "lib", {}
-    if (libraries / "sasl2").is_dir():      # the release in Maven's kudu-binary brings its own
+    if is_dir(libraries / "sasl2"):      # the release in Maven's kudu-binary brings its own
         environment = {"LD_LIBRARY_PATH": str(libraries), "SASL_PATH": str(libraries / "sasl2")}
     return Engine({kind: [str(program), *_OF_REAL, *_doc_root(program)] for kind, program in programs.items()},
                   environment)
@@ -78,7 +79,7 @@ def find_engine(name: str) -> Engine:
 def _doc_root(program: Path) -> list[str]:
     """Return the flag for the templates of Kudu's pages, which a server finds by itself only through $KUDU_HOME."""
     found = (parent / place for parent in program.parents[:4] for place in _DOC_ROOTS)
-    return [f"--webserver_doc_root={path}" for path in found if (path / "home.mustache").is_file()][:1]
+    return [f"--webserver_doc_root={path}" for path in found if is_file(path / "home.mustache")][:1]
 
 
 def _real_program(name: str) -> Path:

@@ -20,6 +20,7 @@ from kudu_servers.local.layout import reserve_port
 from kudu_servers.local.supervisor import HOST
 from kudu_servers.local.supervisor.handle import Supervisor
 from kudu_storage.errors import InvalidArgument, NotFound, ServerFailed, Timeout
+from kudu_storage.fs.files.presence import exists
 
 REALM: Final = "KRBTEST.COM"        # Kudu's test harnesses know the realm by this name.
 _PROGRAMS: Final = ("krb5kdc", "kdb5_util", "kadmin.local", "kinit")
@@ -127,7 +128,7 @@ class MiniKdc:
     def kinit(self, principal: str, lifetime: str | None = None) -> None:
         """Replace the ticket cache atomically by one with a new ticket. Raises NotFound for an unknown principal."""
         keytab, unfinished = self.keytab_path(principal.removesuffix(f"@{REALM}")), self.directory / "krb5cc.tmp"
-        if not keytab.exists():
+        if not exists(keytab):
             raise NotFound(f"the test realm has no principal {principal}")
         self._run("kinit", *(("-l", _duration(lifetime)) if lifetime else ()), "-c", str(unfinished), "-k", "-t",
                   str(keytab), principal)

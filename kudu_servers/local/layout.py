@@ -18,6 +18,7 @@ from typing import Final
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import keeps_former_module
+from kudu_storage.fs.files.presence import exists, is_dir
 
 MASTERS_MAX, TSERVERS_MAX, PORT_MAX = 7, 100, 65535
 PORTS_FILE: Final = "cluster.json"
@@ -77,7 +78,7 @@ class LocalServer:
 
     def log_bytes(self) -> int:
         """Return the size of the log file, in bytes."""
-        return self.log_path.stat().st_size if self.log_path.exists() else 0
+        return self.log_path.stat().st_size if exists(self.log_path) else 0
 
     def log(self, start: int = 0, bytes_max: int = 1 << 20) -> str:
         """Return the log from byte offset `start` on. If that exceeds `bytes_max`, return only the last lines."""
@@ -114,9 +115,9 @@ def server_names(masters: int, tservers: int) -> list[str]:
 def kept_ports(directory: Path) -> dict[str, int]:
     """Return the ports by server of the cluster in this directory, or {} for a new one. Raises InvalidArgument."""
     path = directory / PORTS_FILE
-    if not path.exists():
-        if directory.exists() \
-                and (not directory.is_dir() or any(one.name != "lost+found" for one in directory.iterdir())):
+    if not exists(path):
+        if exists(directory) \
+                and (not is_dir(directory) or any(one.name != "lost+found" for one in directory.iterdir())):
             raise InvalidArgument("this directory is not empty and does not hold a local cluster", path=str(directory),
                                   advice="a new directory")
         return {}

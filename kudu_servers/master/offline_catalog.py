@@ -29,6 +29,7 @@ from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, read_consensus_m
 from kudu_storage.fs.file_system import all_roots, contents, format_file_system, locked, server_instance
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, WALS
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import from_message, read_superblock
@@ -46,7 +47,7 @@ _KEPT_FIELDS: Final = ("owner", "comment", "extra_config", "create_timestamp")
 
 
 def _is_formatted(roots: ServerRoots) -> bool:
-    return any((root / INSTANCE).exists() for root in all_roots(roots))
+    return any(exists(root / INSTANCE) for root in all_roots(roots))
 
 
 def check_no_catalog(roots: ServerRoots) -> None:
@@ -71,7 +72,7 @@ def check_own_catalog(roots: ServerRoots) -> None:
     uuid = server_instance(roots).uuid
     with locked(roots):
         files = roots.tablet(MASTERS_TABLET)
-        if files.superblock_path is None or files.cmeta_path is None or not files.wal_dir.is_dir() or \
+        if files.superblock_path is None or files.cmeta_path is None or not is_dir(files.wal_dir) or \
                 files.recovery_dir is not None or not read_superblock(files.superblock_path).is_ready:
             raise NotFound("these directories do not hold a complete catalog", path=str(roots.wal_root),
                            advice="start and stop the master once, or leave out --tables and use new directories")

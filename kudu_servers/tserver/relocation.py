@@ -21,6 +21,7 @@ from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.former_names import logger_name
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
@@ -31,7 +32,7 @@ _log = logging.getLogger(logger_name(__name__))
 
 def check_not_duplicate(wal_root: Path) -> None:
     """Raise InvalidArgument if these directories were found to be a copy (M2). Blocks."""
-    if (wal_root / DUPLICATE_FILE).exists():
+    if exists(wal_root / DUPLICATE_FILE):
         raise _duplicate_error(wal_root, "an earlier start has found another tablet server with the same UUID")
 
 

@@ -39,6 +39,7 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, Table
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CheckpointExpired, ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotFound
 from kudu_storage.fs.files.key_providers import provider_of
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location, RemotePath, root_of
 from kudu_storage.process.extras import import_pyarrow
 
@@ -134,7 +135,7 @@ def write_backups(tables: Iterable[Table], directory: str | os.PathLike[str], ke
 
 
 def _past_of(root: Location, table: Table, keys: Keys, *, full: bool) -> Past:
-    earlier = backups_in(root, table.id).get(table.id, {}) if root.is_dir() else {}
+    earlier = backups_in(root, table.id).get(table.id, {}) if is_dir(root) else {}
     # The checkpoints of copies are a few rows, whose history is too short for a chain.
     return Past.read(earlier, keys, full=full or table.name == STATE_TABLE)
 

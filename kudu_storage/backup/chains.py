@@ -35,6 +35,7 @@ from kudu_storage.errors import (
     MissingKey,
     NotFound,
 )
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
 _Parsed = TypeVar("_Parsed")
@@ -107,7 +108,7 @@ def table_directories(root: Location) -> dict[str, list[Location]]:
     """Return the tables' directories by ID, unread. A table has one for each name. Raises NotFound or DiskError."""
     found: dict[str, list[Location]] = {}
     with _reading(root):
-        if not root.is_dir():
+        if not is_dir(root):
             raise NotFound("there is no such directory", path=str(root))
     for directory in entries_of(root).values():
         if named := layout.TABLE_DIRECTORY.fullmatch(directory.name):
@@ -120,8 +121,8 @@ def kinds_in(directories: Iterable[Location]) -> dict[Location, Kind]:
     found: dict[Location, Kind] = {}
     for directory in directories:
         with _reading(directory):
-            for path in entries_of(directory).values() if directory.is_dir() else ():
-                if layout.BACKUP_DIRECTORY.fullmatch(path.name) and not path.is_file() and (kind := _kind_of(path)):
+            for path in entries_of(directory).values() if is_dir(directory) else ():
+                if layout.BACKUP_DIRECTORY.fullmatch(path.name) and not is_file(path) and (kind := _kind_of(path)):
                     found[path] = kind
     return found
 
@@ -134,7 +135,7 @@ def entries_of(directory: Location) -> dict[str, Location]:
 
 
 def _kind_of(path: Location) -> Kind | None:
-    names = entries_of(path) if path.is_dir() else {}       # or a dangling link
+    names = entries_of(path) if is_dir(path) else {}       # or a dangling link
     if layout.METADATA not in names and any(name.startswith(layout.MARKER_PREFIX) for name in names):
         return Kind.MARKED
     if not names and isinstance(path, RemotePath):      # a deletion removes the marker before the directory

@@ -21,6 +21,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.uploading import RemoteStaging
 from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
@@ -114,7 +115,7 @@ def staging_in(root: Location, table_id: str, action: str = "write") -> Iterator
 
 def _make_directory(path: Path) -> bool:
     """Create a directory and its parents durably. Returns False if it existed."""
-    if path.exists():
+    if exists(path):
         return False
     _make_directory(path.parent)
     with suppress(FileExistsError):

@@ -20,6 +20,7 @@ from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Kind, directories_in
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.errors import DirectoryLocked, DiskError
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
 ABANDONED_AFTER_S: Final = 24 * 3600
@@ -35,7 +36,7 @@ class RemoteStaging:
 
     def remove_abandoned(self) -> None:
         """Remove what killed processes have left (U4)."""
-        if not self._root.is_dir():
+        if not is_dir(self._root):
             return
         for path, kind in directories_in(self._root, self._table_id).items():
             if kind is Kind.MARKED:
@@ -74,12 +75,12 @@ class RemoteStaging:
         path = self._root / backup.parent.name / backup.name
         (path / self._marker).write_bytes(b"")
         for file in sorted(path.iterdir(), key=lambda file: file.name != layout.METADATA):      # which goes first
-            if file.name != self._marker and file.is_file():
+            if file.name != self._marker and is_file(file):
                 file.unlink()
         path.rmtree()
 
     def clear(self) -> None:
         # A rename that has failed may have taken effect, and another backup may already continue this one.
         with suppress(DiskError):
-            if self._path is not None and not (self._path / layout.METADATA).is_file():
+            if self._path is not None and not is_file(self._path / layout.METADATA):
                 self.remove(self._path)

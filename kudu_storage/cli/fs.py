@@ -17,6 +17,7 @@ from kudu_storage.cli.keys import given_provider, new_server_key, provider_optio
 from kudu_storage.cli.roots import find_roots, with_roots
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.unsafe import announce, with_dry_run
+from kudu_storage.fs.files.presence import is_dir
 
 if TYPE_CHECKING:
     from kudu_storage.errors import KuduStorageError
@@ -245,7 +246,7 @@ def dump_tree(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_meta
 
 def _print_tree(out: Any, prefix: str, directory: Path) -> None:
     for name in sorted(os.listdir(directory)):
-        if (directory / name).is_dir():
+        if is_dir(directory / name):
             out.write(f"{prefix}{name}/\n")
             _print_tree(out, prefix + "---", directory / name)
         else:

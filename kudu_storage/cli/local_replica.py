@@ -19,6 +19,7 @@ from kudu_storage.cli.plugged import PluggedGroup
 from kudu_storage.cli.roots import find_roots, with_history_age, with_root_flags, with_roots
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.table import FORMATS
+from kudu_storage.fs.files.presence import is_dir
 
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
@@ -141,11 +142,11 @@ def wals(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
     files = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir).tablet(tablet)
     path = files.wal_dir
     if files.recovery_dir is not None:
-        other = "it is printed instead" if not path.is_dir() else "to print it too, use `wal dump` on its segments"
+        other = "it is printed instead" if not is_dir(path) else "to print it too, use `wal dump` on its segments"
         click.echo(f"{files.recovery_dir}: this recovery directory holds the old WAL of an unfinished bootstrap; "
                    f"{other}",
                    err=True)
-        path = path if path.is_dir() else files.recovery_dir
+        path = path if is_dir(path) else files.recovery_dir
     problems = dump_log(path, sys.stdout, print_entries=print_entries, print_meta=print_meta,
                         truncate_data=truncate_data)
     for problem in problems:

@@ -15,6 +15,7 @@ from typing import Final
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.fs.roots import ServerRoots
@@ -95,7 +96,7 @@ def _uuid_at(root: Path) -> str | None:
 
 
 def _only_root_with(kind: str, roots: Iterable[Path]) -> Path | None:
-    having = [root for root in roots if (root / kind).is_dir()]
+    having = [root for root in roots if is_dir(root / kind)]
     if len(having) > 1:
         raise InvalidArgument(f"{having[0]} and {having[1]} are copies of the same server's directory",
                               advice="name only one of them")

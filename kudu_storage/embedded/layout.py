@@ -22,6 +22,7 @@ from kudu_storage.fs.consensus_metadata import sole_voter_metadata, write_consen
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance, superblock_paths
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, is_tablet_id
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock, unpartitioned_superblock, write_superblock
 from kudu_storage.fs.tenancy import open_tenant
@@ -113,7 +114,7 @@ def _refuse_twice(roots: ServerRoots, tablet_id: str, table_name: str) -> None:
             raise InvalidArgument(f"tablet {path.name} of table {there.table_name!r} already exists",
                                   path=str(roots.wal_root), advice="Tablet.open(), or another table_name")
     log = roots.wal_root / WALS / tablet_id
-    if log.exists():        # its metadata may lie elsewhere, or be lost; or a creation was cut short
+    if exists(log):        # its metadata may lie elsewhere, or be lost; or a creation was cut short
         raise InvalidArgument(f"a log of tablet {tablet_id} already exists, without tablet metadata", path=str(log),
                               advice="another tablet_id, or fs_metadata_dir if the metadata is elsewhere")
 

@@ -33,6 +33,7 @@ from kudu_storage.fs.blocks.directories import (
 from kudu_storage.fs.file_system import server_instance, superblock_paths
 from kudu_storage.fs.files.layout import INSTANCE, TEMPORARY_INFIX
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.instance import write_instance
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import write_superblock
@@ -68,7 +69,7 @@ def add_data_directories(roots: ServerRoots, *, force: bool = False, disk: Disk 
         for path in (*(root / DATA for root in new), *(directory.path for directory in there.healthy())):
             _list_all(path / INSTANCE_FILE, sorted(uuids), disk)
         for root in (*new, *(directory.path.parent for directory in there.healthy())):
-            if not (root / INSTANCE).exists():
+            if not exists(root / INSTANCE):
                 write_instance(root / INSTANCE, instance, disk=disk)
                 disk.sync_dir(str(root.parent))
         return new
@@ -156,10 +157,10 @@ def _check(there: DataDirectories, new: list[Path]) -> None:
     for root in new:
         # A call that a crash cut short may have left the directory `data`, and in it a file that was being written.
         # A root with this server's instance file may hold its logs and metadata, and a new disk has `lost+found`.
-        found = [*(root / DATA).glob("*"), *(() if (root / INSTANCE).exists() else root.glob("*"))]
+        found = [*(root / DATA).glob("*"), *(() if exists(root / INSTANCE) else root.glob("*"))]
         left = [path for path in found
                 if path not in (root / DATA, root / "lost+found") and TEMPORARY_INFIX not in path.name]
-        if left or (root.exists() and not root.is_dir()):
+        if left or (exists(root) and not is_dir(root)):
             raise InvalidArgument("the new data directory is not empty", path=str(root),
                                   advice="an empty or new directory")
 
@@ -167,7 +168,7 @@ def _check(there: DataDirectories, new: list[Path]) -> None:
 def _make_root(root: Path, disk: Disk) -> None:
     try:
         os.makedirs(root, exist_ok=True)
-        if (root / DATA).is_dir():
+        if is_dir(root / DATA):
             for left in (root / DATA).iterdir():
                 disk.unlink(str(left))
             (root / DATA).rmdir()

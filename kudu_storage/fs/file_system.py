@@ -43,6 +43,7 @@ from kudu_storage.fs.files.layout import (
     WALS,
     superblocks_in,
 )
+from kudu_storage.fs.files.presence import exists, is_dir, is_symlink
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.named_blocks import doubts, read_named_blocks
 from kudu_storage.fs.roots import ServerRoots
@@ -72,7 +73,7 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
     instance = Instance(_server_uuid(uuid), _stamp(), key)
     disk = Disk() if disk is None else disk
     with _alone_below(roots.wal_root.parent):
-        taken = [str(root) for root in all_roots(roots) if root.exists() and (not root.is_dir() or contents(root))]
+        taken = [str(root) for root in all_roots(roots) if exists(root) and (not is_dir(root) or contents(root))]
         if taken:
             is_new_disk = os.path.isdir(taken[0]) and contents(Path(taken[0])) == ["lost+found"]
             raise InvalidArgument(f"cannot format directories that are not empty: {', '.join(taken)}", path=taken[0],
@@ -93,13 +94,13 @@ def contents(root: Path) -> list[str]:
     """The sorted names in a root, without the files of sharing and of an interrupted format (F1). Raises OSError."""
     return sorted(path.name for path in root.iterdir()
                   if path.name not in (OWNER_LOCK_NAME, OWNER_SOCKET_NAME) and not _is_left_by_format(path)
-                  ) if root.exists() else []
+                  ) if exists(root) else []
 
 
 def _is_left_by_format(path: Path) -> bool:
-    if path.is_symlink():
+    if is_symlink(path):
         return False
-    if not path.is_dir():
+    if not is_dir(path):
         return path.name.startswith(INSTANCE + TEMPORARY_INFIX)
     if path.name == DATA:
         return all(file.name.partition(TEMPORARY_INFIX)[0] == INSTANCE_FILE for file in path.iterdir())
@@ -136,7 +137,7 @@ class _Made:
         self._directories: list[str] = []
 
     def directory(self, path: Path) -> None:
-        if not path.is_dir():
+        if not is_dir(path):
             self.disk.make_dir(str(path))
             self._directories.append(str(path))
 
@@ -182,15 +183,21 @@ def _stamp() -> str:
 def server_instance(roots: ServerRoots) -> Instance:
     """Return the identity of the server that all roots belong to. Roots without an instance file are skipped.
 
-    Raises NotFound if none has one, BadFormat if they disagree, Unsupported, CorruptionError.
+    Raises NotFound if none has one, DiskError if none can be read, BadFormat if they disagree, Unsupported,
+    CorruptionError.
     """
     found: dict[Path, Instance] = {}
+    failure: OSError = NotFound("no instance file was found in any file system root", path=str(all_roots(roots)[0]),
+                                advice="kudu-storage fs format to create a new file system")
     for root in all_roots(roots):
-        with contextlib.suppress(NotFound, DiskError):
+        try:
             found[root] = read_instance(root / INSTANCE)
+        except NotFound:
+            pass
+        except DiskError as error:
+            failure = error
     if not found:
-        raise NotFound("no instance file was found in any file system root", path=str(all_roots(roots)[0]),
-                       advice="kudu-storage fs format to create a new file system")
+        raise failure
     first = next(iter(found))
     for root, instance in found.items():
         if instance.uuid != found[first].uuid:

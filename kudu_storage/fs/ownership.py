@@ -16,6 +16,7 @@ from typing import Final
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.file_system import all_roots
 from kudu_storage.fs.files.layout import INSTANCE, TEMPORARY_INFIX
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
 
 _NO_LOGIN_SHELLS: Final = ("nologin", "false")
@@ -28,7 +29,7 @@ def check_owner(roots: ServerRoots) -> None:
     is_new = not any(os.path.exists(root / INSTANCE) for root in all_roots(roots))
     for root in all_roots(roots):
         with suppress(OSError):     # opening the directory reports that
-            directory = next(path for path in (root, *root.parents) if path.exists())
+            directory = next(path for path in (root, *root.parents) if exists(path))
             _refuse_root(directory, _intended_owner(directory) if is_new else (root / INSTANCE).stat().st_uid)
 
 

@@ -16,6 +16,7 @@ from kudu_storage.common.arguments import items, path
 from kudu_storage.errors import CorruptionError, InvalidArgument
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, TabletFiles, find_tablet, find_tablets
+from kudu_storage.fs.files.presence import exists, is_file
 from kudu_storage.fs.files.server_keys import DirectoryKey, unlock
 from kudu_storage.fs.instance import read_instance
 
@@ -50,7 +51,7 @@ class ServerRoots:
         found: list[CorruptionError] = []
         for root in dict.fromkeys((self.wal_root, self.metadata_root, *self.data_roots)):
             instance = root / INSTANCE
-            if not instance.is_file():
+            if not is_file(instance):
                 continue
             try:
                 read_instance(instance)
@@ -73,7 +74,7 @@ def server_roots(wal_dir: str | os.PathLike[str], data_dirs: str | Iterable[str 
     if path(metadata_dir):
         metadata_root = _absolute(metadata_dir)
     else:
-        metadata_root = data_roots[0] if (data_roots[0] / TABLET_META).exists() else wal_root
+        metadata_root = data_roots[0] if exists(data_roots[0] / TABLET_META) else wal_root
     return ServerRoots(wal_root, data_roots, metadata_root)
 
 

@@ -38,6 +38,7 @@ from kudu_storage.fs.files.layout import (
     WALS,
     superblocks_in,
 )
+from kudu_storage.fs.files.presence import exists, is_dir, is_file, is_symlink
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.files.server_keys import ENCRYPTED_DIRECTORIES, instance_file_of, not_encrypted, unlock
 from kudu_storage.fs.instance import read_instance, write_instance
@@ -111,20 +112,20 @@ def rotate_key(roots: ServerRoots, old: KeyProvider | None, new: KeyProvider, *,
 def _lock(roots: ServerRoots, force: bool, disk: Disk, locks: contextlib.ExitStack) -> list[Path]:
     """Keep writers out, check that no directory was left out, and return the instance files."""
     own = roots.wal_root / LOG_INSTANCE
-    if all_roots(roots) == [roots.wal_root] and own.exists() and instance_file_of(roots.wal_root) == str(own):
+    if all_roots(roots) == [roots.wal_root] and exists(own) and instance_file_of(roots.wal_root) == str(own):
         check_owner_of(own)
         locks.callback(LogDirectory(str(roots.wal_root), True, disk).close)
         return [own]
-    if roots.wal_root.is_dir() and not (roots.wal_root / INSTANCE).exists() and is_log(roots.wal_root):
+    if is_dir(roots.wal_root) and not exists(roots.wal_root / INSTANCE) and is_log(roots.wal_root):
         raise InvalidArgument(f"the log has no key of its own to rotate, since it has no file {LOG_INSTANCE}",
                               path=str(roots.wal_root),
                               advice="a log that was created with a key, or the directory of its tablet or server")
     server_instance(roots)
     for directory in (roots.wal_root / WALS, roots.metadata_root / CONSENSUS_META):
-        if not directory.is_dir():
+        if not is_dir(directory):
             raise NotFound("no such directory", path=str(directory),
                            advice="the server's --fs_wal_dir, --fs_data_dirs and --fs_metadata_dir")
-    if _reachable(roots.metadata_root / TABLET_META).exists():
+    if exists(_reachable(roots.metadata_root / TABLET_META)):
         data = open_directories(roots.data_roots, read_only=False, disk=disk)
         locks.callback(data.close)
         for specified in data.all:
@@ -141,7 +142,7 @@ def _lock(roots: ServerRoots, force: bool, disk: Disk, locks: contextlib.ExitSta
 
 def _require_logs(roots: ServerRoots) -> None:
     """Raise NotFound if a replica has no log segment, as it seems while its disk is not mounted."""
-    for path in superblocks_in(roots.metadata_root) if (roots.metadata_root / TABLET_META).is_dir() else ():
+    for path in superblocks_in(roots.metadata_root) if is_dir(roots.metadata_root / TABLET_META) else ():
         log = _reachable(roots.wal_root / WALS / path.name)
         directories = filter(os.path.isdir, (str(log), f"{log}{RECOVERY_SUFFIX}"))
         names = (name for directory in directories for name in os.listdir(directory))
@@ -165,7 +166,7 @@ def _current_key(instances: Sequence[Path], old: KeyProvider | None, new: KeyPro
 
 def _reachable(path: Path) -> Path:
     """Return the path. Raises NotFound for a broken link, since files behind it would be left with a discarded key."""
-    if path.is_symlink() and not path.exists():
+    if is_symlink(path) and not exists(path):
         raise NotFound("the symbolic link is broken, and any files behind it would become unreadable", path=str(path),
                        advice="mount or restore its target, or remove the link")
     return path
@@ -173,9 +174,9 @@ def _reachable(path: Path) -> Path:
 
 def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
     for path in map(_reachable, paths):
-        if path.is_file():
+        if is_file(path):
             yield path
-        elif path.is_dir() and path.name != "lost+found":
+        elif is_dir(path) and path.name != "lost+found":
             yield from _files_in(path.iterdir())
 
 

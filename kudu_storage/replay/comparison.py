@@ -26,6 +26,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.replay.log.log_reader import Progress
@@ -165,7 +166,7 @@ class _Place:
     def __init__(self, name: str) -> None:
         wal, _, data = name.partition(",")
         metadata: Path | None = None
-        if not data or Path(name).exists():
+        if not data or exists(Path(name)):
             wal, self._data = name, None
         else:
             roots = server_roots(wal, data)

@@ -30,6 +30,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX, WALS, TabletFiles
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.protos import pb
 from kudu_storage.wal.blank_segments import open_if_used
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
@@ -74,13 +75,13 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at:
         CorruptionError, DiskError: Nothing is left in `out`.
     """
     out, disk = out.resolve(), Disk()
-    if not out.parent.is_dir():
+    if not is_dir(out.parent):
         raise NotFound("no such directory", path=str(out.parent))
-    if out.exists() and (not out.is_dir() or any(out.iterdir())):
+    if exists(out) and (not is_dir(out) or any(out.iterdir())):
         raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=str(out))
     staging = tempfile.mkdtemp(prefix=f".{out.name[:100]}{TEMPORARY_INFIX}.", dir=out.parent)
     try:
-        shutil.copymode(out if out.exists() else backup, staging)
+        shutil.copymode(out if exists(out) else backup, staging)
         os.chmod(staging, os.stat(staging).st_mode | 0o700)
         if key is not None:
             store_log_key(staging, key, disk)

@@ -11,6 +11,7 @@ from kudu_storage.errors import KuduStorageError, NotFound
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, open_directories
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablets
 from kudu_storage.fs.files.pb_container import as_text
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.reader import list_segments
@@ -26,11 +27,11 @@ def tablets_in(folder: Path, *, metadata_dir: Path | None = None) -> list[Tablet
     try:
         return find_tablets(folder, metadata_dir=metadata_dir)
     except NotFound as error:
-        below = [path for path in _subdirectories(folder) if any((path / kind).is_dir() for kind in _KINDS)]
+        below = [path for path in _subdirectories(folder) if any(is_dir(path / kind) for kind in _KINDS)]
         if not below:
             raise
         names = ", ".join(map(str, below[:_NAMES_SHOWN])) + (", ..." if len(below) > _NAMES_SHOWN else "")
-        if any((path / TABLET_META).is_dir() for path in below):
+        if any(is_dir(path / TABLET_META) for path in below):
             raise NotFound(f"no tablets here, but these subdirectories have some: {names}", path=str(folder),
                            advice="name one of them") from error
         raise NotFound(f"no tablets here, only Raft replicas that have a log but no tablet: {names}",
@@ -40,7 +41,7 @@ def tablets_in(folder: Path, *, metadata_dir: Path | None = None) -> list[Tablet
 def chosen_tablets(directory: Path, tablet_id: str | None, fs_data_dirs: str | Sequence[str | os.PathLike[str]],
                    fs_metadata_dir: str | os.PathLike[str]) -> list[TabletFiles]:
     """Return one or all replicas under a directory, or the log that it is. Raises NotFound, DiskError."""
-    if (directory / LOCK_NAME).is_file() and directory.absolute().parent.name != WALS and not list_segments(directory):
+    if is_file(directory / LOCK_NAME) and directory.absolute().parent.name != WALS and not list_segments(directory):
         return [TabletFiles(directory.absolute().name, directory.absolute())]       # a log without entries
     metadata_dir = None
     if fs_data_dirs or fs_metadata_dir:     # A server's metadata directory may be its first data root.
@@ -81,7 +82,7 @@ def data_roots_in(tablets: Iterable[TabletFiles]) -> list[Path]:
     found: dict[Path, tuple[str, ...]] = {}
     for home in homes:
         for root in (home, *_subdirectories(home)):
-            if (root / DATA / INSTANCE_FILE).is_file():
+            if is_file(root / DATA / INSTANCE_FILE):
                 found[root] = _uuids_at(root)
     of_server = {uuid for uuids in found.values() if wanted & {*uuids} for uuid in uuids}
     return [root for root, uuids in found.items() if uuids and uuids[0] in of_server]
@@ -106,5 +107,5 @@ def _subdirectories(directory: Path) -> Iterator[Path]:
     except OSError:
         return
     for name in names:
-        if (directory / name).is_dir():
+        if is_dir(directory / name):
             yield directory / name

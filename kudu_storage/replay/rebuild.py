@@ -46,6 +46,7 @@ from kudu_storage.fs.consensus_metadata import ConsensusMetadata, write_consensu
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, TabletFiles, find_tablet
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import READY, Superblock, read_superblock, set_schema, write_superblock
@@ -303,7 +304,7 @@ def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, key: WrappedK
     try:
         there = server_instance(roots).uuid
     except NotFound:
-        if not roots.wal_root.parent.is_dir():
+        if not is_dir(roots.wal_root.parent):
             raise NotFound("no such directory", path=str(roots.wal_root.parent)) from None
         format_file_system(roots, uuid=uuid, disk=disk, key=key)
         return roots
@@ -314,7 +315,7 @@ def _roots(out: str | os.PathLike[str], tablet_id: str, uuid: str, key: WrappedK
         raise InvalidArgument(f"the file system belongs to server {there}, but the replica belongs to {uuid}",
                               path=str(roots.wal_root), advice="an empty directory")
     for directory in (roots.metadata_root / TABLET_META, roots.metadata_root / CONSENSUS_META, roots.wal_root / WALS):
-        if (directory / tablet_id).exists():
+        if exists(directory / tablet_id):
             raise InvalidArgument("the directory already holds files of this tablet", path=str(directory / tablet_id),
                                   advice="an empty directory")
     return roots

@@ -8,7 +8,7 @@ from typing import Final
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
-from kudu_storage.errors import DiskError, InvalidArgument, LogLocked, NotFound
+from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
@@ -101,7 +101,7 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
             require_log(directory, create)
         lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
     except OSError as error:
-        if isinstance(error, NotFound):
+        if isinstance(error, KuduStorageError):
             raise
         rule = "; only users who may write that file can append" if isinstance(error, PermissionError) else ""
         raise DiskError(f"cannot open the log's directory for writing: {LOCK_NAME}: {error.strerror}{rule}",

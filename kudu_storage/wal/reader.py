@@ -38,6 +38,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher, apply_cipher, cipher_of, content_offset, read_at
 from kudu_storage.fs.files.pb_records import undecryptable
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import message_class, unknown_fields
 from kudu_storage.wal.report import Problem, error_class
 from kudu_storage.wal.segment_writers import continues
@@ -85,7 +86,7 @@ def list_segments(directory: str | os.PathLike[str]) -> list[SegmentFile]:
 
 def was_removed(file: SegmentFile) -> bool:
     """Return whether a listed file is gone, because its log is in use and log GC or a truncation removed it."""
-    return not os.path.lexists(file.path)
+    return not exists(file.path, follow_symlinks=False)
 
 
 def is_segment_name(name: str) -> bool:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from kudu_storage.errors import InvalidArgument, NotFound
+from kudu_storage.fs.files.presence import is_file
 
 Maps: TypeAlias = "dict[str, str | Maps]"
 
@@ -27,7 +28,7 @@ def masters_of(given: str) -> str:
         raise NotFound(f"cluster {given}: ${{KUDU_CONFIG}} is missing",
                        advice="set KUDU_CONFIG to the directory that holds the file kudurc")
     path = Path(directory) / "kudurc"
-    if not path.is_file():
+    if not is_file(path):
         raise NotFound(f"configuration file {path} was not found")
     found: str | Mapping[str, str | Maps] = read_maps(path.read_text(encoding="utf-8"), str(path))
     for name in ("clusters_info", given[1:], "master_addresses"):

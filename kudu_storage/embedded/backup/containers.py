@@ -24,6 +24,7 @@ from kudu_storage.fs.blocks.directories import DATA
 from kudu_storage.fs.blocks.records import TYPE, Extent, align_up, create_record, delete_record, fold, gaps
 from kudu_storage.fs.files.encryption import FileCipher, content_offset, new_file, read_cipher
 from kudu_storage.fs.files.pb_container import container_bytes, read_container, record_bytes
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.wal.backup.destination import Destination
 from kudu_storage.wal.backup.transfer import Transfer
 
@@ -179,7 +180,7 @@ class BackupContainers:
     # -- the previous backup -------------------------------------------------------------------------------------------
     def _reusable(self) -> Iterator[_Container]:
         directory = os.path.join(self._destination.path, DATA)
-        for name in sorted(os.listdir(directory)) if os.path.isdir(directory) else ():
+        for name in sorted(os.listdir(directory)) if is_dir(directory) else ():
             if name.endswith(METADATA_SUFFIX):
                 with contextlib.suppress(OSError, KuduStorageError):    # Its blocks are copied again.
                     yield from self._load(os.path.join(directory, name.removesuffix(METADATA_SUFFIX)))

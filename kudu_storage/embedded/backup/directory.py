@@ -11,6 +11,7 @@ from kudu_storage.embedded.which_tablet import has_operations
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
 from kudu_storage.fs.files.layout import TABLET_META, WALS
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.wal.backup.plain_log import back_up_log
@@ -48,18 +49,18 @@ def back_up(roots: ServerRoots, path: _Path, tables: Iterable[str] | None, provi
     names = None if tables is None else [arguments.text(name, "a table's name") for name in
                                          arguments.items(tables, "tables", "a list of table names")]
     source = roots.wal_root
-    if not source.is_dir():
+    if not is_dir(source):
         raise NotFound("no such directory", path=str(source))
-    if not (source / WALS).is_dir() and is_log(source):
+    if not is_dir(source / WALS) and is_log(source):
         if names is not None or (*roots.data_roots, roots.metadata_root) != (source, source):
             raise InvalidArgument("the directory holds a log, which has no tables, data directories or metadata "
                                   "directory", path=str(source), advice="leave out those arguments")
         unlock_log(str(source), provider)
         return back_up_log(str(source), path, progress)
-    if not (source / WALS).is_dir():
+    if not is_dir(source / WALS):
         raise NotFound("the directory holds neither a log nor tablets", path=str(source),
                        advice="the directory that you pass to Log.open() or Tablet.open(), or a server's --fs_wal_dir")
-    if (source / "snapshots").is_dir() and not (roots.metadata_root / TABLET_META).is_dir():
+    if is_dir(source / "snapshots") and not is_dir(roots.metadata_root / TABLET_META):
         raise Unsupported("the directory belongs to a RaftReplica, whose older copy would forget its votes",
                           path=str(source), advice="add a member to its group, or back up your state machine's data")
     roots.unlock(provider)

@@ -38,6 +38,7 @@ from kudu_storage.fs.blocks.directories import (
 from kudu_storage.fs.file_system import all_roots, server_instance
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS, is_tablet_id
 from kudu_storage.fs.files.pb_container import container_bytes, serialize
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.fs.roots import ServerRoots, server_roots
@@ -64,7 +65,7 @@ def back_up_tablets(roots: ServerRoots, tablet_ids: Sequence[str], path: str | o
     disk = Disk() if disk is None else disk
     transfer = Transfer(Throttle([str(roots.wal_root / WALS / tablet_id) for tablet_id in tablet_ids]), progress, disk)
     uuid = server_instance(roots).uuid
-    instance = next(root / INSTANCE for root in (roots.wal_root, *all_roots(roots)) if (root / INSTANCE).is_file())
+    instance = next(root / INSTANCE for root in (roots.wal_root, *all_roots(roots)) if is_file(root / INSTANCE))
     sources = [place for root in all_roots(roots) for place in (root, *(root / name for name in _NAMES))]
     with open_destination(path, sources, find_key(instance.parent / WALS), disk) as destination:
         dropped = _claim(destination, uuid, tablet_ids, are_all)
@@ -93,7 +94,7 @@ def _claim(destination: Destination, uuid: str, tablet_ids: Sequence[str], are_a
         return ()
     backed_up = {os.path.basename(name) for name in destination.previous.logs}
     metadata = os.path.join(destination.path, TABLET_META)
-    there = set(filter(is_tablet_id, os.listdir(metadata))) if os.path.isdir(metadata) else set()
+    there = set(filter(is_tablet_id, os.listdir(metadata))) if is_dir(metadata) else set()
     for tablet_id in sorted(there - backed_up):
         raise InvalidArgument(f"tablet {tablet_id} was created in the previous backup, and would be lost",
                               path=destination.path, advice="another path")

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage.errors import DiskError, NotFound
+from kudu_storage.fs.files.presence import is_dir, is_file
 
 WALS: Final = "wals"
 CONSENSUS_META: Final = "consensus-meta"
@@ -59,7 +60,7 @@ class TabletFiles:
         """
         if self.recovery_dir is not None:
             return self.recovery_dir
-        return self.wal_dir if self.wal_dir.is_dir() else None
+        return self.wal_dir if is_dir(self.wal_dir) else None
 
 
 def segment_name(sequence: int) -> str:
@@ -162,7 +163,7 @@ def _files(tablet_id: str, wal_dir: Path, metadata_root: Path | None, wal_root: 
     return TabletFiles(
         tablet_id=tablet_id,
         wal_dir=wal_dir,
-        recovery_dir=recovery if recovery.is_dir() else None,
+        recovery_dir=recovery if is_dir(recovery) else None,
         cmeta_path=_if_file(metadata_root and metadata_root / CONSENSUS_META / tablet_id),
         superblock_path=_if_file(metadata_root and metadata_root / TABLET_META / tablet_id),
         instance_path=next(filter(None, (_if_file(root / INSTANCE) for root in roots)), None),
@@ -170,11 +171,11 @@ def _files(tablet_id: str, wal_dir: Path, metadata_root: Path | None, wal_root: 
 
 
 def _if_file(path: Path | None) -> Path | None:
-    return path if path is not None and path.is_file() else None
+    return path if path is not None and is_file(path) else None
 
 
 def _names_if_there(directory: Path) -> list[str]:
-    return _names(directory) if directory.is_dir() else []
+    return _names(directory) if is_dir(directory) else []
 
 
 def _names(directory: Path) -> list[str]:

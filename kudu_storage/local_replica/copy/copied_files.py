@@ -36,6 +36,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_co
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.files.encryption import FileCipher, content_offset, new_file, read_at, read_cipher
 from kudu_storage.fs.files.layout import CONSENSUS_META, RECOVERY_SUFFIX, TABLET_META, WALS, is_tablet_id, segment_name
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.files.write_throttle import PacedFile
 from kudu_storage.fs.roots import ServerRoots
@@ -128,7 +129,7 @@ class CopiedFiles:
         """The superblock of what is here, if it may be replaced."""
         local = self._local_superblock()
         check_replaceable(local, term)
-        if local is None and os.path.isdir(self._wal) and list_segments(self._wal):
+        if local is None and is_dir(self._wal) and list_segments(self._wal):
             raise ReplicaPresent("the destination has a WAL for the tablet, but no tablet metadata", path=self._wal,
                                  advice="name the destination server's --fs_metadata_dir if it has one; otherwise "
                                  "remove the WAL first")
@@ -182,7 +183,7 @@ class CopiedFiles:
         self._group = self._blocks.create_group()
         leftover = () if local is None else tuple(named_block_ids(local))
         copying = copying_superblock(superblock, local, self._group, leftover)
-        if local is None and os.path.exists(self._cmeta_path):      # a replica was here, and what it logged is lost
+        if local is None and exists(self._cmeta_path):      # a replica was here, and what it logged is lost
             copying.ClearField("tombstone_last_logged_opid")
         write_superblock(self._superblock_path, copying, disk=self._disk)
         self._blocks.delete_blocks(leftover)
@@ -198,7 +199,7 @@ class CopiedFiles:
         write_superblock(self._superblock_path, self._copying, disk=self._disk)
 
     def _local_superblock(self) -> pb.TabletSuperBlockPB | None:
-        return read_superblock(self._superblock_path).message if os.path.exists(self._superblock_path) else None
+        return read_superblock(self._superblock_path).message if exists(self._superblock_path) else None
 
     # -- files ---------------------------------------------------------------------------------------------------------
     def length_of(self, file: FileId) -> int | None:
@@ -289,12 +290,12 @@ class CopiedFiles:
         """
         self._commit_blocks()
         kept = self._journal.blocks
-        missing = [sequence for sequence in self._sequences if not os.path.exists(self._segment_path(sequence))]
+        missing = [sequence for sequence in self._sequences if not exists(self._segment_path(sequence))]
         if missing:
             raise InternalError(f"the tablet copy is incomplete: log segments {missing} were not copied",
                                 path=self._wal)
         self._disk.sync_dir(self._wal)
-        local = read_consensus_metadata(self._cmeta_path).message if os.path.exists(self._cmeta_path) else None
+        local = read_consensus_metadata(self._cmeta_path).message if exists(self._cmeta_path) else None
         write_consensus_metadata(self._cmeta_path, consensus_metadata(local, term, config), disk=self._disk)
         dropped = [kept[source_id].id for source_id in no_longer_needed(kept, self._source_superblock)]
         write_superblock(self._superblock_path, final_superblock(
@@ -322,7 +323,7 @@ def remove_log(wal_dir: str, disk: Disk) -> None:
     DiskError.
     """
     for directory in (wal_dir, wal_dir + RECOVERY_SUFFIX):
-        if not os.path.isdir(directory):
+        if not is_dir(directory):
             continue
         for name in os.listdir(directory):
             disk.unlink(os.path.join(directory, name))

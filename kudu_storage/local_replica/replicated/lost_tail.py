@@ -11,6 +11,7 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.log import Log
 
 _MARKER: Final = ".kudu-storage.lost-tail"
@@ -24,7 +25,7 @@ class LostTail:
 
     def __init__(self, log: Log, disk: Disk) -> None:
         self._path, self._disk = os.path.join(log.path, _MARKER), disk
-        is_marked = os.path.exists(self._path)
+        is_marked = exists(self._path)
         self.is_possible = log.last.index > 0 and (is_marked or log.may_have_lost_tail)
         if self.is_possible and not is_marked:
             with contextlib.suppress(KuduStorageError):     # a replica must open on a full disk too
@@ -32,6 +33,6 @@ class LostTail:
                 disk.sync_dir(os.fspath(log.path))
 
     def close(self) -> None:
-        if not self.is_possible and os.path.exists(self._path):
+        if not self.is_possible and exists(self._path):
             with contextlib.suppress(KuduStorageError):
                 self._disk.unlink(self._path)

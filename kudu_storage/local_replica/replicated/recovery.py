@@ -22,6 +22,7 @@ from kudu_storage.errors import DiskError, InternalError, MissingSegment, NoSpac
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata
 from kudu_storage.fs.files.layout import RECOVERY_SUFFIX, TEMPORARY_INFIX, TabletFiles
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.local_replica.lifecycle.recovery import ALTER_SCHEMA_OP, WRITE_OP, apply_pending, rows_of
 from kudu_storage.local_replica.replicated.log_start import finish_collection
@@ -61,16 +62,16 @@ def prepare_log_directory(files: TabletFiles, superblock: Superblock, consensus:
     """
     directory = files.wal_dir
     recovery = directory.with_name(directory.name + RECOVERY_SUFFIX)
-    if recovery.is_dir():       # a Kudu server was stopped while it copied the log from there
+    if is_dir(recovery):       # a Kudu server was stopped while it copied the log from there
         try:
-            if directory.exists():
+            if exists(directory):
                 shutil.rmtree(directory)
         except OSError as error:
             raise DiskError(f"cannot remove an incomplete copy of the log: {error.strerror}",
                             path=str(directory)) from error
         disk.rename(str(recovery), str(directory))
         disk.sync_dir(str(directory.parent))
-    is_there = directory.is_dir()
+    is_there = is_dir(directory)
     if is_there and list_segments(directory):
         finish_collection(str(directory), disk)
         return

@@ -33,6 +33,7 @@ from kudu_storage.errors import (
     Truncated,
 )
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_name, segment_sequence
+from kudu_storage.fs.files.presence import exists, is_dir, is_file
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
@@ -79,7 +80,7 @@ class _Timeline:
         self.location = location
         self.number = (parse_timeline(location.name) or ("", 1))[1]
         # It is read before the listing, which then has that segment although the log goes on.
-        self.latest = parse_latest((location / LATEST).read_bytes()) if (location / LATEST).is_file() else None
+        self.latest = parse_latest((location / LATEST).read_bytes()) if is_file(location / LATEST) else None
         self.segments = {sequence: file for file in location.iterdir()
                          if (sequence := segment_sequence(file.name)) is not None}
         self._scratch, self._on_download = scratch, on_download
@@ -93,7 +94,7 @@ class _Timeline:
             for key in (self.location / ARCHIVED_KEYS).iterdir():
                 (self._local / ARCHIVED_KEYS / key.name).write_bytes(key.read_bytes())
         path = self._local / self.segments[sequence].name
-        if not isinstance(self.location, Path) and not path.exists():
+        if not isinstance(self.location, Path) and not exists(path):
             with self.segments[sequence].open("rb") as source, path.open("wb") as target:
                 shutil.copyfileobj(source, target, MIB)
             self._on_download(sequence, max(self.segments))
@@ -113,7 +114,7 @@ class Archive:
     def __init__(self, location: str | os.PathLike[str], *, scratch_parent: Path | None = None,
                  on_download: _OnDownload = lambda *_: None) -> None:
         self._root = root_of(location)
-        if not self._root.is_dir():
+        if not is_dir(self._root):
             raise NotFound("the archive does not exist", path=str(self._root))
         self._scratch_parent, self._on_download = scratch_parent, on_download
         self._downloads: list[str] = []
@@ -167,9 +168,9 @@ class Archive:
     def _places(self, server_uuid: str | None) -> list[tuple[str, Location]]:
         """List the directories of timelines with their tablet ids. A server's are in a directory named by its uuid."""
         parents = [self._root, self._root / WALS, *([self._root / server_uuid] if server_uuid else [])]
-        return sorted(((name[0], child) for parent in parents if parent.is_dir() for child in parent.iterdir()
+        return sorted(((name[0], child) for parent in parents if is_dir(parent) for child in parent.iterdir()
                        if (name := parse_timeline(child.name)) and child.name not in (WALS, ARCHIVED_KEYS, server_uuid)
-                       and child.is_dir()), key=lambda found: str(found[1]))
+                       and is_dir(child)), key=lambda found: str(found[1]))
 
     def _timelines(self, tablet_id: str | None, server_uuid: str | None) -> list[_Timeline]:
         """The archive may be one timeline, or hold timelines."""

@@ -16,6 +16,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
+from kudu_storage.fs.files.presence import exists, is_dir, is_file
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.object_stores.paths import RemotePath
 
@@ -66,7 +67,7 @@ class DirectoryStore:
 
     def device(self) -> int:
         root = Path(self._root)
-        return next(place for place in (root, *root.parents) if place.exists()).stat().st_dev
+        return next(place for place in (root, *root.parents) if exists(place)).stat().st_dev
 
     def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
         found = {}
@@ -149,7 +150,7 @@ class ObjectStore:
         return [path.name for path in (self._root / directory if directory else self._root).iterdir()]
 
     def is_dir(self, path: str) -> bool:
-        return (self._root / path).is_dir()
+        return is_dir(self._root / path)
 
     def device(self) -> int:
         return 0
@@ -157,7 +158,7 @@ class ObjectStore:
     def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
         place, wanted = self._root / directory, set(names)
         paths = place.iterdir() if len(names) > _LOOKUPS_MAX else [(place / name).looked_up() for name in names]
-        return {path.name: path.stat().st_size for path in paths if path.name in wanted and path.is_file()}
+        return {path.name: path.stat().st_size for path in paths if path.name in wanted and is_file(path)}
 
     def read(self, path: str, offset: int, size: int) -> bytes:
         with (self._root / path).open("rb", size) as file:

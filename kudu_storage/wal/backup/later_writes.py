@@ -1,10 +1,9 @@
 """Tells whether a backup's log was written after the backup, because the backup itself was put to use."""
 from __future__ import annotations
 
-import os
-
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.errors import BlankSegment, CorruptionError
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.wal.backup.manifest import LogEnd, fingerprint
 from kudu_storage.wal.reader import list_segments, open_segment
 
@@ -14,7 +13,7 @@ def was_written(log_directory: str, end: LogEnd, *, is_tablet: bool) -> bool:
 
     Opening a backup for writing changes its files, and may add a NO_OP to a tablet's log. Neither counts.
     """
-    if not os.path.isdir(log_directory) or fingerprint(log_directory) == end.fingerprint:
+    if not is_dir(log_directory) or fingerprint(log_directory) == end.fingerprint:
         return False
     reaches_back = True     # whether the NO_OPs seen so far directly follow `end`
     for file in reversed(list_segments(log_directory)):

@@ -8,6 +8,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.errors import Unsupported, WaitTimeout
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, LOG_INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.wal.backup.destination import Destination, open_destination
 from kudu_storage.wal.backup.log_copy import LogCopy
@@ -24,11 +25,11 @@ def back_up_log(directory: str, path: str | os.PathLike[str], progress: Progress
     """See Log.backup(). The key of an encrypted log must have been unlocked."""
     disk = Disk() if disk is None else disk
     transfer = Transfer(Throttle([directory]), progress, disk)
-    if not os.path.isdir(directory) or not is_log(directory):
+    if not is_dir(directory) or not is_log(directory):
         raise no_log(directory)
     _require_plain(directory)
     instance = os.path.join(directory, LOG_INSTANCE)
-    with open_destination(path, [directory], find_key(directory) if os.path.exists(instance) else None,
+    with open_destination(path, [directory], find_key(directory) if exists(instance) else None,
                           disk) as destination:
         if destination.previous is not None and destination.previous.kind == "log":
             destination.lock_log(destination.path)
@@ -71,7 +72,7 @@ def _require_plain(directory: str) -> None:
     """Raise Unsupported for the log of a tablet or a replica, which is of no use without their other files."""
     wals = os.path.dirname(directory)
     root = os.path.dirname(wals)
-    if os.path.basename(wals) == WALS and any(os.path.exists(os.path.join(root, name))
+    if os.path.basename(wals) == WALS and any(exists(os.path.join(root, name))
                                               for name in (INSTANCE, CONSENSUS_META, TABLET_META)):
         raise Unsupported("this log belongs to a tablet or a RaftReplica, which cannot be restored from its log alone",
                           path=directory, advice=f"tablet.backup(), or a backup of the directory {root}")

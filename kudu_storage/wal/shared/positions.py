@@ -5,11 +5,11 @@ The invariants are those of wal/consumer_positions.py. The holder of a consumer'
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError, NotFound
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.number_file import NumberFile
@@ -82,7 +82,7 @@ class SharedPositions:
             raise DiskError(f"cannot read the consumer's position: {error.strerror}", path=path) from error
 
     def _existing(self, name: str) -> NumberFile:
-        if not (file := self._read(name)).number and not os.path.exists(file.path):
+        if not (file := self._read(name)).number and not exists(file.path):
             raise NotFound(f"the log has no consumer named {name!r}", path=self._directory,
                            advice=", ".join(self.files()) or None)
         return file

@@ -3,11 +3,11 @@ from __future__ import annotations
 
 import locale
 import struct
-import subprocess
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.locales import compile_locale
 
 from kudu_storage._native.columns.block import ColumnBlock, restored
 from kudu_storage._native.columns.kudu_text import kudu_text_pieces
@@ -87,11 +87,7 @@ def test_pieces_hold_whole_rows() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["de_DE", "ps_AF"])
 def test_numbers_have_a_point_in_every_locale(name, tmp_path, monkeypatch) -> None:
-    try:
-        subprocess.run(["localedef", "-i", name, "-f", "UTF-8", tmp_path / name], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip("needs localedef and the definitions of locales")
-    monkeypatch.setenv("LOCPATH", str(tmp_path))
+    monkeypatch.setenv("LOCPATH", compile_locale(name, "UTF-8", tmp_path))
     before = locale.setlocale(locale.LC_NUMERIC)
     try:
         locale.setlocale(locale.LC_NUMERIC, name)

@@ -121,7 +121,7 @@ def test_a_read_only_directory_is_a_disk_error(tmp_path: Path) -> None:
     (tmp_path / "log").chmod(0o500)
     try:
         for shared in False, True:
-            with pytest.raises(DiskError, match="read_only=True"):
+            with pytest.raises(DiskError, match="Permission denied"):
                 Log.open(tmp_path / "log", shared=shared)
         with Log.open(tmp_path / "log", read_only=True) as log:
             assert payloads(log) == [b"x"]

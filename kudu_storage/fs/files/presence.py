@@ -1,0 +1,53 @@
+"""Whether a file is there. Each function raises DiskError if that cannot be found out.
+
+`os.path`, and `pathlib` since Python 3.14, answer "no" after any error, such as a denied permission or a failed disk.
+A file that is then taken for missing is left out of a backup or of a key rotation.
+"""
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from typing import Final, Protocol, TypeAlias
+
+from kudu_storage.errors import DiskError
+
+_ABSENT: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
+_LocalPath: TypeAlias = str | os.PathLike[str]
+
+
+class _RemotePath(Protocol):
+    """A path in an object store, which raises its own errors."""
+
+    def is_dir(self) -> bool: ...
+    def is_file(self) -> bool: ...
+
+
+def exists(path: _LocalPath, *, follow_symlinks: bool = True) -> bool:
+    return _mode(path, follow_symlinks=follow_symlinks) != 0
+
+
+def is_dir(path: _LocalPath | _RemotePath) -> bool:
+    return stat.S_ISDIR(_mode(path)) if isinstance(path, str | os.PathLike) else path.is_dir()
+
+
+def is_file(path: _LocalPath | _RemotePath) -> bool:
+    return stat.S_ISREG(_mode(path)) if isinstance(path, str | os.PathLike) else path.is_file()
+
+
+def is_symlink(path: _LocalPath) -> bool:
+    return stat.S_ISLNK(_mode(path, follow_symlinks=False))
+
+
+def _mode(path: _LocalPath, *, follow_symlinks: bool = True) -> int:
+    """Return the file's type and permissions, or 0 if there is no such file."""
+    try:
+        return os.stat(path, follow_symlinks=follow_symlinks).st_mode
+    except ValueError:      # No file can have this name.
+        return 0
+    except OSError as error:
+        if error.errno in _ABSENT:
+            return 0
+        failure = DiskError(f"cannot access the path: {error.strerror}", path=os.fspath(path))
+        failure.errno, failure.strerror = error.errno, error.strerror
+        raise failure from error

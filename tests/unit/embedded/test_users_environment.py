@@ -1,0 +1,117 @@
+"""Logs and tablets under an ordinary user's permissions, in other locales, and while the program ends."""
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+
+import pyarrow.parquet
+import pytest
+from support.commands import run_ours
+from support.files.encryption import KEY, OTHER_KEY, contents, key_file
+from support.locales import compile_locale
+
+from kudu_storage import Log, Tablet, schema_of
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.row_files.parquet_directory import open_parquet
+
+
+def create_tablet(path, **options):
+    with Tablet.create(path, schema_of({"id": "int64 key"}), **options) as tablet:
+        tablet.insert((1,))
+
+
+def run(program, directory, **environment):
+    done = subprocess.run([sys.executable, "-c", f"if True:{program}"], cwd=directory, capture_output=True, timeout=120,
+                          env={**os.environ, **environment})
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+@contextlib.contextmanager
+def with_mode(path, mode):
+    path.chmod(mode)
+    try:
+        yield
+    finally:
+        path.chmod(0o700)
+
+
+@pytest.mark.not_as_root
+@pytest.mark.parametrize("directory", ["wals/*", "tablet-meta", "consensus-meta"])
+def test_a_key_rotation_does_not_take_inaccessible_files_for_missing(tmp_path, directory):
+    create_tablet(root := tmp_path / "table", key=KEY)
+    key_file(old := tmp_path / "old", KEY), key_file(new := tmp_path / "new", OTHER_KEY)
+    before = contents(root)
+    with with_mode(next(root.glob(directory)), 0o600):
+        done = run_ours("fs", "rotate_key", str(root), f"--encryption_key_file={old}",
+                        f"--new_encryption_key_file={new}")
+    assert done.returncode == 1 and "Permission denied" in done.stderr
+    assert contents(root) == before
+
+
+@pytest.mark.not_as_root
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize(("name", "mode"), [("wals", 0o600), ("wals/*", 0o600), ("wals/*", 0), ("tablet-meta", 0o600),
+                                            ("instance", 0)])
+def test_opening_names_a_denied_permission(tmp_path, name, mode, read_only):
+    create_tablet(tmp_path)
+    with with_mode(next(tmp_path.glob(name)), mode), pytest.raises(KuduStorageError, match="Permission denied"):
+        Tablet.open(tmp_path, read_only=read_only)
+    with Tablet.open(tmp_path) as tablet:
+        assert tablet.count() == 1
+
+
+@pytest.mark.slow
+def test_a_log_can_have_a_latin_1_path(tmp_path):
+    run(r"""
+        from kudu_storage import Log
+        with Log.open("b\xe4r", create=True) as log:
+            log.append(b"entry").wait()
+        """, tmp_path, LOCPATH=compile_locale("de_DE", "ISO-8859-1", tmp_path), LC_ALL="de_DE", PYTHONUTF8="0")
+    with Log.open(tmp_path / os.fsdecode(b"b\xe4r")) as log:
+        assert list(log.payloads()) == [b"entry"]
+
+
+def test_a_parquet_file_can_have_a_latin_1_path(tmp_path):
+    with open(path := tmp_path / os.fsdecode(b"b\xe4r.parquet"), "wb") as file:
+        pyarrow.parquet.write_table(pyarrow.table({"id": [1, 2]}), file)
+    assert open_parquet(str(path)).metadata.num_rows == 2
+
+
+def test_a_process_name_can_end_within_a_character(tmp_path):
+    run(r"""
+        import os, pathlib
+        from kudu_storage.wal.shared.locks import is_stopped
+        pathlib.Path("/proc/self/comm").write_bytes("\u0436".encode() * 8)
+        assert not is_stopped(os.getpid())
+        """, tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shared", [False, True])
+def test_an_atexit_function_can_be_the_first_to_import_the_package(tmp_path, shared):
+    create_tablet(tmp_path)
+    run(f"""
+        import atexit, threading
+        @atexit.register
+        def write():
+            global tablet, session
+            from kudu_storage import Tablet
+            tablet = Tablet.open(".", shared={shared})
+            session = tablet.new_session("background", flush_interval=3600)
+            session.apply(tablet.new_insert((2,)))
+        """, tmp_path)
+    with Tablet.open(tmp_path) as tablet:
+        assert tablet.count() == 2
+
+
+def test_a_finalizer_can_close_a_shared_log_after_the_exit_has(tmp_path):
+    run("""
+        from kudu_storage import Log
+        class Service:
+            log = Log.open(".", create=True, shared=True)
+            def __del__(self):
+                self.log.close()
+        service = Service()
+        """, tmp_path)
