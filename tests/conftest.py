@@ -20,6 +20,7 @@ pytest_plugins = [f"support.plugins.{name}"
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"
+os.environ["PYTHONWARNINGS"] = "ignore:This process:DeprecationWarning"     # Their forks too; see pyproject.toml.
 
 # No test cuts a real server's power, and its syncs hold up those of all other tests. It would also compile each scan's
 # projection, which takes longer than the scans here.

@@ -130,7 +130,7 @@ def test_the_flags_that_the_text_names_exist():
 @pytest.mark.parametrize(("name", "unit"), [("kudu-storage@tserver", UNIT), ("kudu-storage-tserver@01", TSERVER_UNIT)],
                          ids=["one server", "several servers"])
 def test_systemd_accepts_the_unit(tmp_path, name, unit):
-    (path := tmp_path / f"{name}.service").write_text(unit.replace(PROGRAM, sys.executable))
+    (path := tmp_path / f"{name}.service").write_text(unit.replace(PROGRAM, f'"{sys.executable}"'))
     done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, text=True)
     assert done.returncode == 0 and path.name not in done.stderr, done.stderr       # a bad setting is only a warning
 

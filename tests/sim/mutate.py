@@ -151,8 +151,8 @@ def by_test(mutation: Mutation, into: Path) -> str | None:
                 "--rootdir", str(ROOT), "--all-cases", *(str(ROOT / name) for name in mutation.tests.split()))
     if not done.returncode:
         return None
-    failed = re.search(r"^(?:FAILED|ERROR) (\S+)", done.stdout, re.MULTILINE)
-    return re.sub(r"^.*?(?=tests/)", "", failed[1]) if failed else _last_line(done)
+    failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
+    return failed[1] if failed else _last_line(done)
 
 
 def by_seed(mutation: Mutation, into: Path, count: int) -> str | None:

@@ -53,7 +53,7 @@ if _RUNS_SCRIPTS:
 _PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 _UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.query.arrow_")
 _MODULES = ("encodings.idna", "encodings.ascii", "concurrent.futures.thread", "pyarrow.compute", "pyarrow.parquet",
-            "anyio._backends._asyncio", "anyio.to_thread", "uvicorn")
+            "anyio._backends._asyncio", "anyio.to_thread", "uvicorn", "glob")
 _SERVICES = ("kudu.master.MasterService", "kudu.tserver.TabletServerService", "kudu.tserver.TabletServerAdminService",
              "kudu.consensus.ConsensusService", "kudu.server.GenericService")
 
@@ -65,6 +65,7 @@ def _import_everything() -> None:
                 importlib.import_module(module.name)
     for name in _MODULES:
         importlib.import_module(name)
+    random.Random("text")       # Newer Pythons import the hash function for such a seed at its first use.
     registry.load()
     # Else each process builds the classes of these messages anew.
     for name in _SERVICES:
