@@ -44,6 +44,17 @@ def test_each_native_function_says_how_it_fails() -> None:
     assert not silent, "\n".join(silent)
 
 
+def test_no_native_destructor_follows_a_reference_that_the_garbage_collector_clears() -> None:
+    """In a garbage cycle, such a field is None by then, and Cython reads whatever follows None in memory."""
+    texts = {path: path.read_text() for path in SOURCES if path.suffix in {".pyx", ".pxd"}}
+    classes = {name for text in texts.values() for name in re.findall(r"^cdef class (\w+)", text, re.MULTILINE)}
+    assert not [f"{name_of(path)}: {field}" for path, text in texts.items()
+                for body in re.findall(r"def __dealloc__.*\n((?: {8}.*\n)*)", text)
+                for field in re.findall(r"self\.(\w+)\.", body)
+                if classes.intersection(re.findall(rf"cdef (?:readonly |public )?(\w+) {field}\b",
+                                                   text + texts.get(path.with_suffix(".pxd"), "")))]
+
+
 def test_each_module_says_what_it_is_for() -> None:
     assert not [name_of(path) for path in python_in(*PACKAGES) if not ast.get_docstring(syntax_of(path))]
 

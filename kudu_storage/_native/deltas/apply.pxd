@@ -43,6 +43,7 @@ cdef class DeltaApplier:
     cdef uint8_t* live                      # by row of the batch: 1 live, 0 dead
     cdef uint8_t* shown                     # 1: part of the result
     cdef ByteBuffer* updates                # by column: CellUpdate
+    cdef int32_t column_count               # of `updates`; the garbage collector may clear `layout` before it is freed
     cdef list keeps                         # what the updates point into
     # Room:
     cdef uint8_t* flags                     # live and shown

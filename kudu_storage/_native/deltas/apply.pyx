@@ -505,12 +505,12 @@ cdef class DeltaApplier:
         self.updates = <ByteBuffer*> calloc(<size_t> layout.info.column_count + 1, sizeof(ByteBuffer))
         if self.updates == NULL:
             raise MemoryError()
+        self.column_count = layout.info.column_count
 
     def __dealloc__(self):
         cdef int32_t i
-        if self.updates != NULL:
-            for i in range(self.layout.info.column_count):
-                buffer_free(&self.updates[i])
+        for i in range(self.column_count):
+            buffer_free(&self.updates[i])
         free(self.updates)
         free(self.flags)
         free(self.counts)

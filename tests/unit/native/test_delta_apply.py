@@ -1,7 +1,9 @@
 """Deltas laid over base columns give the rows of the slow twin, at any snapshot, batch by batch."""
 from __future__ import annotations
 
+import gc
 import struct
+import weakref
 from collections.abc import Sequence
 
 import pytest
@@ -213,3 +215,14 @@ def _cells(changes: Sequence[twin.Change], undo: bool) -> ColumnBlock:
     for row, timestamp, kind, values in changes:
         cells.add(row, timestamp, encode_change(kind, values))
     return cells.take()
+
+
+def test_an_applier_in_a_garbage_cycle_is_freed() -> None:
+    class Looped(DeltaApplier):
+        pass
+
+    applier = Looped(RowLayout(SCHEMA), Snapshot.everything())
+    applier.itself, reference = applier, weakref.ref(applier)
+    del applier
+    gc.collect()
+    assert reference() is None
