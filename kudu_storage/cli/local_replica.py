@@ -19,7 +19,6 @@ from kudu_storage.cli.plugged import PluggedGroup
 from kudu_storage.cli.roots import find_roots, with_history_age, with_root_flags, with_roots
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.table import FORMATS
-from kudu_storage.fs.files.presence import is_dir
 
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
@@ -137,6 +136,7 @@ def meta(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
 def wals(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
          print_entries: str, print_meta: bool, truncate_data: int) -> None:
     """Print all WAL segments of a TABLET, in order."""
+    from kudu_storage.fs.files.presence import is_dir
     from kudu_storage.wal.tools.log_dump import dump_log
 
     files = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir).tablet(tablet)

@@ -15,6 +15,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import KuduNotFound, KuduStorageError
 
 pytestmark = pytest.mark.slow
+in_any_time_zone = pytest.mark.filterwarnings("ignore:.* because DDL uses UTC")
 EVERYTHING = """CREATE TABLE t (
   "a ""b" STRING NOT NULL ENCODING PREFIX_ENCODING COMPRESSION LZ4 COMMENT 'it''s; here',
   "partition" TIMESTAMP NOT NULL,
@@ -62,6 +63,7 @@ def definition(client, name):
     return table.client_schema, table.partition_schema, table.comment, table.extra_configs, client.run(partitions())
 
 
+@in_any_time_zone
 def test_each_clause_takes_effect_and_is_shown(client, run):
     assert run(EVERYTHING) == ["Table has been created."]
     assert run("SHOW CREATE TABLE T") == [EVERYTHING]
@@ -154,6 +156,7 @@ def test_a_table_with_a_non_unique_key_is_copied_by_a_query(client, run):
         run("CREATE TABLE v PRIMARY KEY (a) AS SELECT * FROM t")
 
 
+@in_any_time_zone
 def test_a_large_table_gets_all_its_ranges_or_is_not_created(client, run, monkeypatch):
     monkeypatch.setattr(sql_ddl, "_NEW_TABLETS_MAX", 1)
     for old, new in (("2026-02", "2025-02"), ("'60'", "'x'")):

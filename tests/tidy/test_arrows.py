@@ -19,7 +19,7 @@ ARROWS = {
     "kudu_storage": {
         "_native": "",
         "background": "_native",
-        "table": "_native",
+        "table": "_native background",
         "changes": "_native background table",
         "query": "_native table",
         "row_files": "_native table",

@@ -29,7 +29,7 @@ JOBS = {
     "ask whether a pathlib.Path is there: fs/files/presence.py": (
         r"(?<!entry)\.(exists|is_dir|is_file|is_symlink)\(\)", {
             "fs/files/presence.py",
-            "fs/object_stores/paths.py", "wal/archive/timelines.py"}),      # These have methods of the same names.
+            "wal/archive/timelines.py"}),       # A timeline has a method of that name.
     "sync a directory: Disk.sync_dir() or sync_path()": (r"def _?sync_dir(ectory)?\((?!self)", set()),
     "parse a duration: common/times.py": (r"""["']min["']: *60""", {"common/times.py"}),
     "print a time in UTC: common/times.py or hybrid_time.py": (

@@ -1,6 +1,6 @@
 """Whether a file is there. Each function raises DiskError if that cannot be found out.
 
-`os.path`, and `pathlib` since Python 3.14, answer "no" after any error, such as a denied permission or a failed disk.
+`os.path`, and `pathlib` since Python 3.14, return False after any error, such as a denied permission or a failed disk.
 A file that is then taken for missing is left out of a backup or of a key rotation.
 """
 from __future__ import annotations
