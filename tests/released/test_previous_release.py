@@ -21,7 +21,15 @@ PREVIOUS_RELEASE = "51fcce59"       # 0.5.0
 # Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
 NO_LONGER_APPLY: dict[str, str] = {}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
-ADAPTED: list[tuple[str, str, str]] = []
+ADAPTED = [
+    # These two have a race instead: on newer Pythons, a call can have ended before it is cancelled.
+    ("tests/unit/embedded/test_async_tablet.py",
+     "cancelled.cancel()\n        assert [key async",
+     "taken = [] if cancelled.cancel() else [key for key, _ in cancelled.result()]\n        assert taken + [key async"),
+    ("tests/unit/embedded/test_async_tablet.py",
+     "closing.cancel()\n        await asyncio.wait([closing])\n        assert closing.cancelled()",
+     "in_time = closing.cancel()\n        await asyncio.wait([closing])\n"
+     "        assert closing.cancelled() == in_time")]
 HARMLESS_SKIPS = {"permissions do not bind root", "a read-only mount needs root", "only root can become another user",
                   "only root can give files to another user"}
 
