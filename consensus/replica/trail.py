@@ -18,7 +18,7 @@ import logging
 import os
 import time
 from collections import deque
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Final
 
 from consensus.raft.effects import Role, RoleChanged
@@ -118,7 +118,7 @@ class TrailFile:
 
 
 # Trails have their own threads, so that votes do not queue behind them.
-_threads = PerProcess(lambda: ThreadPoolExecutor(2, "trails"))
+_threads = PerProcess(lambda: futures.ThreadPoolExecutor(2, "trails"))
 
 
 def trail_path(directory: str, tablet_id: str) -> str:

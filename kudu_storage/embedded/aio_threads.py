@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, TypeVar
 
 from kudu_storage.background.blocking import in_thread
@@ -24,8 +24,8 @@ class Threads:
     """Any event loop may use it."""
 
     def __init__(self) -> None:
-        self._readers = ThreadPoolExecutor(thread_name_prefix="kudu-storage read")
-        self.writers = ThreadPoolExecutor(_WRITERS_MAX, "kudu-storage write")
+        self._readers = futures.ThreadPoolExecutor(thread_name_prefix="kudu-storage read")
+        self.writers = futures.ThreadPoolExecutor(_WRITERS_MAX, "kudu-storage write")
         self._abandoned: set[threading.Event] = set()       # Each is set at the end of a cancelled write.
 
     def read(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:

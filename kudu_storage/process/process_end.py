@@ -17,6 +17,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, ClassVar
 
 from kudu_storage.process.forks import after_fork_in_child
@@ -72,7 +73,7 @@ class _AtExit:
     """`atexit` calls this in order (X2). It drops it after it has called all functions, and that calls `end` (X1)."""
 
     # Not set before the call: atexit._clear() drops the object too, in a process that is only beginning.
-    _when_dropped: ClassVar[weakref.ref[_AtExit]]
+    _when_dropped: ClassVar[weakref.ref[_AtExit] | None] = None
 
     def __init__(self, end: Callable[[object], None]) -> None:
         self._end = end
@@ -86,6 +87,13 @@ def _end_process(_: object) -> None:
     _call_each(_endings)
     newest_first = list(_finalizers)[::-1]
     _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
+
+
+def _end_after_late_import(dropped: object) -> None:
+    """If an `atexit` function has imported this module, `atexit` drops ours without having called it."""
+    is_exiting = sys._getframe().f_back is None or not threading.main_thread().is_alive()   # unlike atexit._clear()
+    if is_exiting and _AtExit._when_dropped is None:
+        _end_process(dropped)
 
 
 def _end_worker(_: object = None) -> None:
@@ -132,10 +140,8 @@ def _watch_celery_child() -> None:
 
 # The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).
 weakref.finalize(_AtExit, int)
-_registered = weakref.ref(atexit.register(_AtExit(_end_process)))
+_registered = weakref.ref(atexit.register(_AtExit(_end_process)), _end_after_late_import)
 _watch_celery_child()
 after_fork_in_child(_watch_celery_child)
-try:
+with suppress(RuntimeError):        # this module was imported while the process ends
     threading._register_atexit(_schedule_worker_end)     # type: ignore[attr-defined]
-except RuntimeError:    # The process is ending. If an `atexit` function imports this, ours is dropped without a call.
-    atexit.register(_AtExit(_end_process))()
