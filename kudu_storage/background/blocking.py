@@ -14,6 +14,8 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Future
     from concurrent.futures import Executor
@@ -31,7 +33,7 @@ def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor |
 
     loop = loop or asyncio.get_running_loop()
     return loop.run_in_executor(executor or _executors.get(loop), contextvars.copy_context().run, _call, function,
-                                arguments)
+                                arguments, loop)
 
 
 async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
@@ -70,8 +72,12 @@ def reserve_executor(loop: AbstractEventLoop) -> object:
     return _executors.setdefault(loop, ThreadPoolExecutor(_THREADS_MAX, "raft"))
 
 
-def _call(function: Callable[..., _T], arguments: tuple[Any, ...]) -> _T:
+def _call(function: Callable[..., _T], arguments: tuple[Any, ...], loop: AbstractEventLoop) -> _T:
     try:
         return function(*arguments)
     except StopIteration as error:      # A future refuses this exception, and would never be done.
         raise RuntimeError(f"{function.__name__}() raised StopIteration") from error
+    finally:
+        if threads_are_greenlets():     # Newer Pythons do not wake a loop for a result from its own thread.
+            with contextlib.suppress(RuntimeError):     # The loop was closed meanwhile.
+                loop.call_soon_threadsafe(lambda: None)

@@ -56,7 +56,7 @@ class SqlThreads:
 
     async def sql(self, **arguments: Any) -> Any:
         call = _Call()
-        call.future = asyncio.wrap_future(self._workers.submit(self._run, call, arguments))
+        call.future = in_thread(self._run, call, arguments, executor=self._workers)
         self._calls.add(call)
         try:
             await asyncio.wait([call.future])
