@@ -5,6 +5,7 @@ Exit codes: 0 ok, 1 problem found, 2 usage, 3 unreachable. Kudu's flag spelling 
 from __future__ import annotations
 
 import importlib
+import io
 import os
 import signal
 import sys
@@ -91,6 +92,8 @@ def main(argv: list[str] | None = None) -> None:
     """
     if argv is None:
         own_process.claim()
+        if isinstance(out := sys.stdout, io.TextIOWrapper) and out.encoding != "utf-8" and out.errors == "strict":
+            out.reconfigure(errors="backslashreplace")      # A report may have a name that the locale cannot encode.
         if sys.argv[1:3] in (["master", "run"], ["tserver", "run"]):
             signal.signal(signal.SIGHUP, signal.SIG_IGN)        # a reload must not end a server that is still importing
     try:
