@@ -69,10 +69,12 @@ def find_servers(directories: Iterable[Path]) -> list[Server]:
 
 def _roots_in(directory: Path, depth: int) -> Iterator[Path]:
     try:
-        with os.scandir(directory) as entries:
+        with os.scandir(os.path.join(directory, os.curdir)) as entries:     # It fails without permission to search.
             names = {entry.name for entry in entries if os.path.isdir(entry)}
     except OSError as error:
-        if depth < _DEPTH_MAX:      # such as lost+found
+        if depth < _DEPTH_MAX:
+            if directory.name != "lost+found" and not isinstance(error, FileNotFoundError):
+                _log.warning("%s: cannot look for tables in this directory: %s", directory, error.strerror)
             return
         kind = NotFound if isinstance(error, FileNotFoundError | NotADirectoryError) else DiskError
         raise kind(f"cannot list the directory: {error.strerror}", path=str(directory)) from error

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kudu_storage.common.arguments import items, path
-from kudu_storage.errors import CorruptionError, InvalidArgument
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, TabletFiles, find_tablet, find_tablets
 from kudu_storage.fs.files.presence import exists, is_file
@@ -71,11 +71,17 @@ def server_roots(wal_dir: str | os.PathLike[str], data_dirs: str | Iterable[str 
     wal_root = _absolute(wal_dir)
     names = data_dirs.split(",") if isinstance(data_dirs, str) else items(data_dirs, "data directories")
     data_roots = tuple(dict.fromkeys(_absolute(name) for name in names if path(name))) or (wal_root,)
-    if path(metadata_dir):
-        metadata_root = _absolute(metadata_dir)
-    else:
-        metadata_root = data_roots[0] if exists(data_roots[0] / TABLET_META) else wal_root
+    metadata_root = _absolute(metadata_dir) if path(metadata_dir) else _default_metadata_root(wal_root, data_roots[0])
     return ServerRoots(wal_root, data_roots, metadata_root)
+
+
+def _default_metadata_root(wal_root: Path, first_data_root: Path) -> Path:
+    try:
+        return first_data_root if exists(first_data_root / TABLET_META) else wal_root
+    except DiskError:
+        if exists(wal_root / TABLET_META):      # The failed directory is not needed for the metadata.
+            return wal_root
+        raise
 
 
 def single_root(folder: str | os.PathLike[str]) -> ServerRoots:

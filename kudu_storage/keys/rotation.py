@@ -90,7 +90,7 @@ def rotate_key(roots: ServerRoots, old: KeyProvider | None, new: KeyProvider, *,
     with contextlib.ExitStack() as locks:
         instances = sorted({path.parent.resolve() / path.name for path in _lock(roots, force, disk, locks)},
                            key=lambda path: os.fsencode(path.parent))
-        for path in filter(Path.is_symlink, instances):
+        for path in filter(is_symlink, instances):
             raise InvalidArgument("the instance file is a symbolic link, and its target would keep the old key",
                                   path=str(path), advice="replace the link by a copy of the file")
         if any(read_instance(path).key == _UNUSABLE for path in instances):
@@ -183,7 +183,7 @@ def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
 def _headers_under(instance: Path) -> dict[str, bytes]:
     """Return the header of each file that this instance file has the key of, by its path relative to the root."""
     root, headers = instance.parent, {}
-    files = filter(Path.is_file, map(_reachable, root.iterdir())) if instance.name == LOG_INSTANCE else \
+    files = filter(is_file, map(_reachable, root.iterdir())) if instance.name == LOG_INSTANCE else \
         _files_in(root / name for name in ENCRYPTED_DIRECTORIES)
     for path in files:
         with open(path, "rb") as file:

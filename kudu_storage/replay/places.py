@@ -102,10 +102,11 @@ def _uuids_at(root: Path) -> tuple[str, ...]:
 
 
 def _subdirectories(directory: Path) -> Iterator[Path]:
+    """Yield those that this user may search, and so not lost+found."""
     try:
         names = sorted(os.listdir(directory))
     except OSError:
         return
     for name in names:
-        if is_dir(directory / name):
+        if os.path.isdir(directory / name) and os.access(directory / name, os.X_OK, effective_ids=True):
             yield directory / name

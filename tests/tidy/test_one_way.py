@@ -27,7 +27,7 @@ JOBS = {
         "fs/files/output_file.py",                  # A user's file has the user's permissions, and no Disk.
         "local_replica/copy/copied_files.py"}),     # It is written over many calls.
     "ask whether a pathlib.Path is there: fs/files/presence.py": (
-        r"(?<!entry)\.(exists|is_dir|is_file|is_symlink)\(\)", {
+        r"(?<!entry)(?<!os\.path)\.(exists|is_dir|is_file|is_symlink)(\(\)|,)", {
             "fs/files/presence.py",
             "wal/archive/timelines.py"}),       # A timeline has a method of that name.
     "sync a directory: Disk.sync_dir() or sync_path()": (r"def _?sync_dir(ectory)?\((?!self)", set()),

@@ -1,4 +1,4 @@
-"""Logs and tablets under an ordinary user's permissions, in other locales, and while the program ends."""
+"""Logs and tablets under an ordinary user's permissions, in other locales, under gevent, and while the program ends."""
 from __future__ import annotations
 
 import contextlib
@@ -8,12 +8,14 @@ import sys
 
 import pyarrow.parquet
 import pytest
-from support.commands import run_ours
+from support.commands import run_ours, succeeds
 from support.files.encryption import KEY, OTHER_KEY, contents, key_file
 from support.locales import compile_locale
 
 from kudu_storage import Log, Tablet, schema_of
+from kudu_storage.directories import Directories
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.fs.roots import server_roots
 from kudu_storage.row_files.parquet_directory import open_parquet
 
 
@@ -62,6 +64,29 @@ def test_opening_names_a_denied_permission(tmp_path, name, mode, read_only):
         assert tablet.count() == 1
 
 
+@pytest.mark.not_as_root
+def test_an_inaccessible_data_directory_does_not_hide_the_metadata(tmp_path):
+    first, second = tmp_path / "first", tmp_path / "second"
+    create_tablet(tmp_path / "wal", fs_data_dirs=[first, second])
+    with with_mode(first, 0):
+        assert server_roots(tmp_path / "wal", [first, second]).metadata_root == tmp_path / "wal"
+        checked = run_ours("fs", "check", f"--fs_wal_dir={tmp_path / 'wal'}", f"--fs_data_dirs={first},{second}")
+    assert checked.returncode == 1 and "Permission denied" in checked.stderr
+
+
+@pytest.mark.not_as_root
+@pytest.mark.parametrize("mode", [0, 0o600])
+def test_searches_pass_over_lost_and_found_and_name_other_closed_directories(tmp_path, caplog, mode):
+    create_tablet(tmp_path / "open", table_name="seen"), create_tablet(tmp_path / "closed", table_name="unseen")
+    (tmp_path / "open/lost+found").mkdir()
+    with with_mode(tmp_path / "open/lost+found", mode), with_mode(tmp_path / "closed", mode):
+        with Directories(tmp_path) as directories:
+            assert directories.names() == ["seen"]
+        assert "closed: cannot look for tables" in caplog.text and "lost+found" not in caplog.text
+        succeeds("replay", str(tmp_path / "open"), "--out", str(tmp_path / "rows.csv"))
+    assert (tmp_path / "rows.csv").read_text().split() == ["id", "1"]
+
+
 @pytest.mark.slow
 def test_a_log_can_have_a_latin_1_path(tmp_path):
     run(r"""
@@ -71,6 +96,14 @@ def test_a_log_can_have_a_latin_1_path(tmp_path):
         """, tmp_path, LOCPATH=compile_locale("de_DE", "ISO-8859-1", tmp_path), LC_ALL="de_DE", PYTHONUTF8="0")
     with Log.open(tmp_path / os.fsdecode(b"b\xe4r")) as log:
         assert list(log.payloads()) == [b"entry"]
+
+
+@pytest.mark.slow
+def test_a_report_escapes_a_name_that_the_locale_cannot_encode(tmp_path):
+    create_tablet(tmp_path, table_name="t\u20ac")
+    printed = subprocess.check_output([sys.executable, "-m", "kudu_storage", "replay", tmp_path],
+                                      env={**os.environ, "PYTHONIOENCODING": "latin-1"})
+    assert rb"t\u20ac" in printed
 
 
 def test_a_parquet_file_can_have_a_latin_1_path(tmp_path):
@@ -90,14 +123,15 @@ def test_a_process_name_can_end_within_a_character(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shared", [False, True])
-def test_an_atexit_function_can_be_the_first_to_import_the_package(tmp_path, shared):
+@pytest.mark.parametrize("earlier", ["atexit", "atexit, threading"])
+def test_an_atexit_function_can_be_the_first_to_import_the_package(tmp_path, shared, earlier):
     create_tablet(tmp_path)
     run(f"""
-        import atexit, threading
+        import {earlier}
         @atexit.register
         def write():
             global tablet, session
-            from kudu_storage import Tablet
+            from kudu_storage import AsyncTablet, Tablet
             tablet = Tablet.open(".", shared={shared})
             session = tablet.new_session("background", flush_interval=3600)
             session.apply(tablet.new_insert((2,)))
@@ -114,4 +148,21 @@ def test_a_finalizer_can_close_a_shared_log_after_the_exit_has(tmp_path):
             def __del__(self):
                 self.log.close()
         service = Service()
+        """, tmp_path)
+
+
+@pytest.mark.slow
+def test_an_async_tablet_works_under_gevent(tmp_path):
+    pytest.importorskip("gevent")
+    create_tablet(tmp_path)
+    run("""
+        from gevent import monkey
+        monkey.patch_all()
+        import asyncio
+        from kudu_storage import AsyncTablet
+        async def main():
+            async with AsyncTablet.open(".") as table:
+                await table.insert((2,))
+                assert await table.count() == 2
+        asyncio.run(main())
         """, tmp_path)
