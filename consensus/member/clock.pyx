@@ -7,6 +7,7 @@ import random
 import time
 
 from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage.common.linux import CLOCK_BOOTTIME
 
 
 cdef class LoopClock:
@@ -34,7 +35,7 @@ cdef class LoopClock:
 
 def elapsed_us():
     """Return monotonic microseconds, including the time during which the machine was suspended."""
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000
+    return time.clock_gettime_ns(CLOCK_BOOTTIME) // 1000
 
 
 cdef class SystemRandom:

@@ -31,6 +31,8 @@ JOBS = {
             "fs/files/presence.py",
             "wal/archive/timelines.py"}),       # A timeline has a method of that name.
     "sync a directory: Disk.sync_dir() or sync_path()": (r"def _?sync_dir(ectory)?\((?!self)", set()),
+    "name a constant that some builds of Python lack: common/linux.py": (
+        r"fcntl\.F_OFD_|os\.O_PATH|os\.RWF_|time\.CLOCK_BOOTTIME", set()),
     "parse a duration: common/times.py": (r"""["']min["']: *60""", {"common/times.py"}),
     "print a time in UTC: common/times.py or hybrid_time.py": (
         r"""fromtimestamp\(.*(%dT%H|isoformat)|replace\("\+00:00", "Z"\)""", {"common/times.py"}),

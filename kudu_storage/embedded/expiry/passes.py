@@ -19,6 +19,7 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.arrow_rows import ArrowRows
+from kudu_storage.common.linux import CLOCK_BOOTTIME
 from kudu_storage.embedded.expiry.ttl import older_than
 from kudu_storage.errors import KuduStorageError, LogBackpressure, RowErrors, SchemaMismatch
 from kudu_storage.schema.keys import encode_key
@@ -38,7 +39,7 @@ def wall_s() -> float:
 
 def elapsed_s() -> float:
     """Read a clock that cannot be set, and that runs while the machine is suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(CLOCK_BOOTTIME)
 
 
 class Expiry:

@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Iterator
 
+from kudu_storage.common.linux import O_PATH
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
@@ -71,7 +72,7 @@ def _new_socket() -> Socket:
 @contextlib.contextmanager
 def _address_in(directory: str) -> Iterator[str]:
     """Yield a short path of the socket, because an address has at most 107 bytes."""
-    fd = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+    fd = os.open(directory, O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{fd}/{OWNER_SOCKET_NAME}"
     finally:

@@ -24,6 +24,7 @@ from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.common.linux import F_OFD_SETLK
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
     BadFormat,
@@ -327,7 +328,7 @@ def _lock(instance: Path) -> LockFile:
     """Take Kudu's lock on an instance file. It is an open file description lock, so it excludes this process too."""
     lock = LockFile(str(instance), os.O_RDWR)
     try:
-        fcntl.fcntl(lock.fd, fcntl.F_OFD_SETLK, _LOCK)
+        fcntl.fcntl(lock.fd, F_OFD_SETLK, _LOCK)
     except OSError as error:
         lock.close()
         if error.errno in (errno.EAGAIN, errno.EACCES):

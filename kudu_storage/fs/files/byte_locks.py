@@ -7,6 +7,7 @@ import os
 import struct
 from typing import Final
 
+from kudu_storage.common.linux import F_OFD_GETLK, F_OFD_SETLK
 from kudu_storage.errors import LogClosed
 
 _FLOCK: Final = struct.Struct("hhqqi4x")        # struct flock: type, whence, start, length, pid
@@ -15,7 +16,7 @@ _FLOCK: Final = struct.Struct("hhqqi4x")        # struct flock: type, whence, st
 def set_lock(fd: int, byte: int, kind: int) -> bool:
     """Lock or unlock one byte for an open file description. Returns False if another one holds it. Raises OSError."""
     try:
-        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, byte, 1, 0))
+        fcntl.fcntl(fd, F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, byte, 1, 0))
     except OSError as error:
         if error.errno not in (errno.EAGAIN, errno.EACCES):
             raise
@@ -30,5 +31,5 @@ def is_locked(fd: int, byte: int, count: int = 1) -> bool:
     """
     if fd < 0:
         raise LogClosed("the log is closed")
-    found = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, count, 0))
+    found = fcntl.fcntl(fd, F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, count, 0))
     return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)

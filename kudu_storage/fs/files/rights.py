@@ -7,6 +7,8 @@ import stat
 import struct
 from typing import Final, NamedTuple, Self
 
+from kudu_storage.common.linux import O_PATH
+
 _ACL: Final = "system.posix_acl_access"
 _ACL_HEADER_BYTES: Final = 4
 _ACL_ENTRY: Final = struct.Struct("<HHI")       # a tag, permissions, and the id of a user or group
@@ -56,7 +58,7 @@ class Rights(NamedTuple):
             os.chown(address, self.user if os.geteuid() == 0 else -1, self.group, follow_symlinks=False)
         except OSError:
             has_group = False
-        fd = os.open(address, os.O_PATH | os.O_NOFOLLOW)
+        fd = os.open(address, O_PATH | os.O_NOFOLLOW)
         try:
             socket = f"/proc/self/fd/{fd}"      # Its name could be replaced by a link.
             with contextlib.suppress(OSError):
