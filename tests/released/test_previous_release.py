@@ -29,7 +29,10 @@ ADAPTED = [
     ("tests/unit/embedded/test_async_tablet.py",
      "closing.cancel()\n        await asyncio.wait([closing])\n        assert closing.cancelled()",
      "in_time = closing.cancel()\n        await asyncio.wait([closing])\n"
-     "        assert closing.cancelled() == in_time")]
+     "        assert closing.cancelled() == in_time"),
+    # This one does not quote Python's path, which has a space in the checks.
+    ("tests/local/test_operations_guide.py", "unit.replace(PROGRAM, sys.executable)",
+     "unit.replace(PROGRAM, repr(sys.executable))")]
 HARMLESS_SKIPS = {"permissions do not bind root", "a read-only mount needs root", "only root can become another user",
                   "only root can give files to another user"}
 
