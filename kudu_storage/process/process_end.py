@@ -13,12 +13,11 @@ X4  An object is closed before those that it uses. That is the newest first, but
 from __future__ import annotations
 
 import atexit
+import os
 import sys
-import threading
 import weakref
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NoReturn
 
 from kudu_storage.process.forks import after_fork_in_child
 
@@ -53,9 +52,13 @@ class Finalizer:
         if (found := _finalizers.pop(self, None)) is not None:
             found[1](*found[2])
 
-    def detach(self) -> bool:
-        """Cancel the call, and return whether it was still to come."""
-        return _finalizers.pop(self, None) is not None
+    @property
+    def is_pending(self) -> bool:
+        return self in _finalizers
+
+    def detach(self) -> None:
+        """Cancel the call."""
+        _finalizers.pop(self, None)
 
 
 _finalizers: dict[Finalizer, tuple[weakref.ref[object], Callable[..., object], tuple[Any, ...]]] = {}    # oldest first
@@ -70,16 +73,13 @@ def _call_each(functions: Iterable[Callable[[], None]]) -> None:
 
 
 class _AtExit:
-    """`atexit` calls this in order (X2). It drops it after it has called all functions, and that calls `end` (X1)."""
+    """`atexit` calls this in order (X2), and drops it after it has called all functions (X1)."""
 
     # Not set before the call: atexit._clear() drops the object too, in a process that is only beginning.
     _when_dropped: ClassVar[weakref.ref[_AtExit] | None] = None
 
-    def __init__(self, end: Callable[[object], None]) -> None:
-        self._end = end
-
     def __call__(self) -> None:
-        _AtExit._when_dropped = weakref.ref(self, self._end)
+        _AtExit._when_dropped = weakref.ref(self, _end_process)
         _call_each(_flushes)
 
 
@@ -91,40 +91,40 @@ def _end_process(_: object) -> None:
 
 def _end_after_late_import(dropped: object) -> None:
     """If an `atexit` function has imported this module, `atexit` drops ours without having called it."""
-    is_exiting = sys._getframe().f_back is None or not threading.main_thread().is_alive()   # unlike atexit._clear()
-    if is_exiting and _AtExit._when_dropped is None:
+    if _AtExit._when_dropped is None and sys._getframe().f_back is None:        # atexit._clear() would have a caller.
         _end_process(dropped)
 
 
-def _end_worker(_: object = None) -> None:
-    _call_each([*_endings, *_worker_flushes])
+class _WorkerExit:
+    """Stands in for `os._exit()` in a worker (X3). For any other caller than `multiprocessing`, it exits at once.
+
+    That call is the only step which every forked worker takes. Whether the hooks of `threading` and `atexit` run, and
+    in which order, depends on Python's version and on the thread that has forked.
+    """
+
+    def __init__(self) -> None:
+        self._exit = os._exit
+
+    def __call__(self, status: int) -> NoReturn:
+        try:
+            if sys._getframe(1).f_globals["__name__"] in ("multiprocessing.popen_fork", "multiprocessing.forkserver"):
+                _call_each([*_endings, *_worker_flushes])
+        finally:
+            self._exit(status)
 
 
-def _other_threads() -> list[threading.Thread]:
-    """Return the other non-daemon threads, which the process waits for before it exits."""
-    return [thread for thread in threading.enumerate() if thread.is_alive() and not thread.daemon
-            and thread not in (threading.current_thread(), threading.main_thread())]
+def _is_worker() -> bool:
+    """A fork server's worker imports its modules before it knows its parent, while it is `_inheriting`."""
+    if "multiprocessing" not in sys.modules:
+        return False
+    from multiprocessing import current_process, parent_process
+
+    return parent_process() is not None or hasattr(current_process(), "_inheriting")
 
 
-def _end_after_other_threads() -> None:
-    while others := _other_threads():
-        others[0].join()
-    _end_worker()
-
-
-def _schedule_worker_end() -> None:
-    """The main thread has ended (X3). It must not wait here: thread pools are told to end by hooks like this one."""
-    multiprocessing = sys.modules.get("multiprocessing")
-    if multiprocessing is None or multiprocessing.parent_process() is None \
-            or multiprocessing.get_start_method(allow_none=True) == "spawn":
-        return
-    if sys.version_info >= (3, 13):
-        if _registered() is None:       # It was the parent's, so the worker has dropped it.
-            atexit.register(_AtExit(_end_worker))
-    elif _other_threads():
-        threading.Thread(target=_end_after_other_threads, name="kudu-storage-exit", daemon=False).start()
-    else:
-        _end_after_other_threads()
+def _watch_worker() -> None:
+    if "multiprocessing" in sys.modules and not isinstance(os._exit, _WorkerExit):
+        os._exit = _WorkerExit()
 
 
 def _end_celery_child(**_: object) -> None:
@@ -140,8 +140,9 @@ def _watch_celery_child() -> None:
 
 # The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).
 weakref.finalize(_AtExit, int)
-_registered = weakref.ref(atexit.register(_AtExit(_end_process)), _end_after_late_import)
+_registered = weakref.ref(atexit.register(_AtExit()), _end_after_late_import)
 _watch_celery_child()
 after_fork_in_child(_watch_celery_child)
-with suppress(RuntimeError):        # this module was imported while the process ends
-    threading._register_atexit(_schedule_worker_end)     # type: ignore[attr-defined]
+if _is_worker():
+    _watch_worker()
+after_fork_in_child(_watch_worker)

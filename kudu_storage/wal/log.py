@@ -835,7 +835,7 @@ def _warn(text: str) -> None:
 def _flush_open_logs() -> None:
     for log in _open_logs:
         try:
-            if not log._closed and log._pid == os.getpid():
+            if not log._closed and log._finalizer.is_pending and log._pid == os.getpid():
                 log.flush()
         except KuduStorageError as error:
             _warn(f"an entry that was appended may not be in the log: {error}")

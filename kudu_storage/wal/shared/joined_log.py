@@ -83,8 +83,9 @@ class JoinedLog(Log):
                 return
             self._closed = True
             self._stop_gc.release()
-            if not self._finalizer.detach():        # The process's exit has closed the log already.
+            if not self._finalizer.is_pending:      # The process's exit has closed the log already.
                 return
+            self._finalizer.detach()
             if self._anchor_record is not None and os.getpid() == self._pid and self._directory.is_own:
                 self._anchor_record.close()
             self._leave()

@@ -29,6 +29,7 @@ def work():
     session = tablet.new_session("background", flush_interval=3600)
     atexit.register(write, "second-atexit")
     multiprocessing.util.Finalize(None, write, ["finalizer"], exitpriority=0)
+    multiprocessing.set_start_method("spawn", force=True)       # for workers of its own
     write("work")
 
 if __name__ == "__main__":
@@ -55,3 +56,28 @@ def test_a_workers_exit_hooks_can_write(tmp_path, method, importer, shared):
     with Log.open(tmp_path / "log") as log, Tablet.open(tmp_path / "table") as tablet:
         assert [payload.decode() for payload in log.payloads()] == written
         assert [name for name, in tablet.scanner().ordered()] == sorted(written)
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("start", "end", "count"), [
+    ("ThreadPoolExecutor().submit(start).result()", "", 1), ("atexit.register(start)", "", 1),
+    ("start()", "os._exit(0)", 0)])
+def test_any_thread_may_fork_a_worker_whose_own_os_exit_stays_immediate(tmp_path, start, end, count):
+    Tablet.create(tmp_path, schema_of({"name": "string key"})).close()
+    subprocess.run([sys.executable, "-c", f"""if True:
+        import atexit, multiprocessing, os
+        from concurrent.futures import ThreadPoolExecutor
+        from kudu_storage import Tablet
+        def work():
+            global tablet, session
+            tablet = Tablet.open(".")
+            session = tablet.new_session("background", flush_interval=3600)
+            session.apply(tablet.new_insert(("row",)))
+            {end}
+        def start():
+            (worker := multiprocessing.get_context("fork").Process(target=work)).start()
+            worker.join()
+        {start}
+        """], cwd=tmp_path, check=True, timeout=120)
+    with Tablet.open(tmp_path) as tablet:
+        assert tablet.count() == count
