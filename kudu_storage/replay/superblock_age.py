@@ -79,9 +79,12 @@ def _reaches_back(read: ReadReplica, superblock: Superblock, starts_at: int) -> 
         return True
     if extras.HasField("log_needed_from"):
         return starts_at <= extras.log_needed_from
-    # Kudu records no such index, so the log must at least begin before the last flush, or with the next MemRowSet.
-    return (read.replayer.tally.first_timestamp <= newest_flushed(read.rowsets or ())
-            or read.replayer.named.lowest_active_memrowset_id == superblock.last_durable_mrs_id + 1)
+    # Kudu, release 0.4 and a new tablet record no such index, so the log must begin before the last flush.
+    if read.replayer.tally.first_timestamp <= newest_flushed(read.rowsets or ()):
+        return True
+    # Or it begins with the next MemRowSet, unless a later superblock may have let log GC remove the first part of that.
+    return (not read.log.generation
+            and read.replayer.named.lowest_active_memrowset_id == superblock.last_durable_mrs_id + 1)
 
 
 def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> bool:

@@ -8,8 +8,9 @@ import pytest
 from click.testing import CliRunner
 from support.effort import tries
 from support.models.recovery_model import Life, rows_in
+from support.waiting import wait_until
 
-from kudu_storage import Tablet, rebuild
+from kudu_storage import Tablet, rebuild, schema_of
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated
 from kudu_storage.fs.blocks import open_block_manager
@@ -224,3 +225,18 @@ def test_rows_that_are_read_after_their_files_were_replaced_are_not_called_corru
             tablet.compact()
             with pytest.raises(ViewOutdated):
                 list(result.tablet.rows())
+
+
+def test_a_new_tablets_superblock_is_refused_beside_the_end_of_its_first_memrowset(tmp_path: Path) -> None:
+    live = tmp_path / "live"
+    Tablet.create(live, schema_of({"id": "int64 key", "text": "string"})).close()
+    copy = shutil.copytree(live, tmp_path / "copy", ignore=shutil.ignore_patterns("wals"))
+    with Tablet.open(live, segment_size="16KiB", compression="none") as tablet:
+        for key in range(20):
+            write(tablet, "insert", key, text="x" * 5000)
+        tablet.flush()
+        wait_until(lambda: tablet.log.first_index > 1, "log GC")
+    shutil.copytree(live / "wals", copy / "wals")
+    for read_only in True, False:
+        with pytest.raises(CorruptionError, match="older than the log"):
+            Tablet.open(copy, read_only=read_only)
