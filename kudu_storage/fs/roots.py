@@ -78,9 +78,8 @@ def server_roots(wal_dir: str | os.PathLike[str], data_dirs: str | Iterable[str 
 def _default_metadata_root(wal_root: Path, first_data_root: Path) -> Path:
     try:
         return first_data_root if exists(first_data_root / TABLET_META) else wal_root
-    except DiskError:
-        if exists(wal_root / TABLET_META):      # The failed directory is not needed for the metadata.
-            return wal_root
+    except DiskError as error:      # What the WAL root has could be an outdated copy.
+        error.advice = "fs_metadata_dir, if the tablet metadata is not in this data directory"
         raise
 
 

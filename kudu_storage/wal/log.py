@@ -725,11 +725,12 @@ class Log(LogConsumers, LogAppender):
             self._archive.resume(writer)
 
     def _require_directory(self) -> None:
-        """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8).
+        """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8), DiskError if unknown.
 
         Called before files are removed, truncated or synced by name.
         """
         if not self._directory.is_own:
+            self._directory.require_access()
             self._writer.poison(errno.ESTALE)
             raise self._writer.poisoned()
 

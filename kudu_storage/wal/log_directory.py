@@ -10,6 +10,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
 from kudu_storage.wal.reader import list_segments
@@ -46,6 +47,10 @@ class LogDirectory:
             return _identity(os.stat(os.path.join(self.path, LOCK_NAME))) == self.identity
         except OSError:
             return False
+
+    def require_access(self) -> None:
+        """Raise DiskError if `is_own` is false only because the directory cannot be accessed."""
+        exists(os.path.join(self.path, LOCK_NAME))
 
     def close(self) -> None:
         """Release the lock."""

@@ -65,11 +65,22 @@ def test_opening_names_a_denied_permission(tmp_path, name, mode, read_only):
 
 
 @pytest.mark.not_as_root
-def test_an_inaccessible_data_directory_does_not_hide_the_metadata(tmp_path):
+def test_log_gc_does_not_take_an_inaccessible_directory_for_a_deleted_one(tmp_path):
+    with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
+        for _ in range(9):
+            log.append(os.urandom(10_000)).wait()
+        with with_mode(tmp_path, 0), pytest.raises(KuduStorageError, match="Permission denied"):
+            log.gc()
+        assert log.append(b"entry").wait().last.index == 10
+
+
+@pytest.mark.not_as_root
+def test_the_place_of_the_metadata_is_not_guessed(tmp_path):
     first, second = tmp_path / "first", tmp_path / "second"
     create_tablet(tmp_path / "wal", fs_data_dirs=[first, second])
     with with_mode(first, 0):
-        assert server_roots(tmp_path / "wal", [first, second]).metadata_root == tmp_path / "wal"
+        with pytest.raises(KuduStorageError, match="try: fs_metadata_dir"):
+            server_roots(tmp_path / "wal", [first, second])
         checked = run_ours("fs", "check", f"--fs_wal_dir={tmp_path / 'wal'}", f"--fs_data_dirs={first},{second}")
     assert checked.returncode == 1 and "Permission denied" in checked.stderr
 
