@@ -102,12 +102,17 @@ class _WorkerExit:
     in which order, depends on Python's version and on the thread that has forked.
     """
 
+    _CALLERS = ("multiprocessing.popen_fork", "_launch"), ("multiprocessing.forkserver", "main")
+
     def __init__(self) -> None:
         self._exit = os._exit
 
     def __call__(self, status: int) -> NoReturn:
         try:
-            if sys._getframe(1).f_globals["__name__"] in ("multiprocessing.popen_fork", "multiprocessing.forkserver"):
+            frame = sys._getframe(1)        # Another library may have wrapped this call in turn.
+            while frame.f_back and frame.f_globals.get("__package__") != "multiprocessing":
+                frame = frame.f_back
+            if (frame.f_globals.get("__name__"), frame.f_code.co_name) in self._CALLERS:
                 _call_each([*_endings, *_worker_flushes])
         finally:
             self._exit(status)

@@ -61,7 +61,7 @@ def test_a_workers_exit_hooks_can_write(tmp_path, method, importer, shared):
 @pytest.mark.sampled
 @pytest.mark.parametrize(("start", "end", "count"), [
     ("ThreadPoolExecutor().submit(start).result()", "", 1), ("atexit.register(start)", "", 1),
-    ("start()", "os._exit(0)", 0)])
+    ("start()", "os._exit(0)", 0), ("start()", "os._exit = lambda status, wrapped=os._exit: wrapped(status)", 1)])
 def test_any_thread_may_fork_a_worker_whose_own_os_exit_stays_immediate(tmp_path, start, end, count):
     Tablet.create(tmp_path, schema_of({"name": "string key"})).close()
     subprocess.run([sys.executable, "-c", f"""if True:
