@@ -370,8 +370,8 @@ class TabletMetadata:
             if history is not None:
                 store_history(changed, *history)
             if (link := self.log_link) is not None:
-                generation = store_generation(changed, link.needed_from(changed), next_column_id=self._next_column_id,
-                                              next_rowset_id=self._next_rowset_id)
+                generation = store_generation(changed, self._message, link.needed_from(changed),
+                                              next_column_id=self._next_column_id, next_rowset_id=self._next_rowset_id)
             data = container_bytes(TYPE, [serialize(changed)])
             inode = self._inode()
             created = () if transaction is None else transaction.commit()

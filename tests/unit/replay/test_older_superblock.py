@@ -15,6 +15,8 @@ from kudu_storage.cli.replay import replay as command
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
+from kudu_storage.fs.files.pb_container import read_single, write_single
+from kudu_storage.protos import pb
 from kudu_storage.replay import log_replay, replay, replay_files
 from kudu_storage.replay.rebuild import digest_of, rebuild_checked
 from kudu_storage.wal.retention import RetentionPolicy
@@ -240,3 +242,35 @@ def test_a_new_tablets_superblock_is_refused_beside_the_end_of_its_first_memrows
     for read_only in True, False:
         with pytest.raises(CorruptionError, match="older than the log"):
             Tablet.open(copy, read_only=read_only)
+
+
+def drop_extras(root: Path) -> None:
+    """Rewrite the superblock as Kudu does."""
+    [path] = root.glob("tablet-meta/*")
+    superblock = read_single(path, pb.TabletSuperBlockPB)
+    superblock.DiscardUnknownFields()
+    write_single(path, superblock)
+
+
+@pytest.mark.parametrize("flushed_keys", [range(0), range(1), range(20)], ids=["new", "inserts", "updates"])
+def test_a_superblock_without_extras_is_refused_only_if_it_is_older(tmp_path: Path, flushed_keys: range) -> None:
+    live = tmp_path / "live"
+    with Tablet.create(live, schema_of({"id": "int64 key", "text": "string"})) as tablet:
+        write(tablet, "insert", *flushed_keys)
+        tablet.flush()
+    drop_extras(live)
+    copy = shutil.copytree(live, tmp_path / "copy", ignore=shutil.ignore_patterns("wals", "consensus-meta"))
+    with Tablet.open(live, segment_size="16KiB", compression="none") as tablet:
+        for key in range(20):
+            write(tablet, "upsert", key, text="x" * 5000)
+        tablet.flush()
+        wait_until(lambda: tablet.log.first_index > 10, "log GC")
+    for name in "wals", "consensus-meta":
+        shutil.copytree(live / name, copy / name)
+    with Tablet.open(live) as tablet:
+        tablet.log.gc()
+    drop_extras(live)
+    for read_only in True, False:
+        with pytest.raises(CorruptionError, match="older than the log"):
+            Tablet.open(copy, read_only=read_only)
+        assert texts(live, read_only=read_only) == dict.fromkeys(range(20), "x" * 5000)
