@@ -15,7 +15,6 @@ K3  A callback that runs in a thread cannot be interrupted, so its caller waits 
 """
 from __future__ import annotations
 
-import asyncio
 import concurrent.futures
 import inspect
 import logging
@@ -29,7 +28,7 @@ from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine
 from kudu_storage._native.wal.operations import Operation
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.background.blocking import to_the_end, wrap_future
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
 
 _log = logging.getLogger(__name__)
@@ -134,5 +133,5 @@ async def _completed(name: str, result: Any) -> Any:
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise WrongType(f"sm.{name}() returned a generator, so its body has not run", advice="return, do not yield")
     if isinstance(result, concurrent.futures.Future):
-        result = asyncio.wrap_future(result)
+        result = wrap_future(result)
     return await result if inspect.isawaitable(result) else result

@@ -25,7 +25,7 @@ from kudu_servers.tablet_copy.ports import Target
 from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
 from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import in_thread, wrap_future
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
@@ -176,9 +176,9 @@ class DiskThread:
         locks."""
         opening = self._executor.submit(function)
         try:
-            yield await shielded(asyncio.wrap_future(opening))
+            yield await shielded(wrap_future(opening))
         finally:
-            await shielded(asyncio.wrap_future(self._executor.submit(_close_opened, opening)))
+            await shielded(wrap_future(self._executor.submit(_close_opened, opening)))
 
     def queue(self, function: Callable[[], object]) -> None:
         """Queue a call that raises nothing, without waiting for it."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 
 if TYPE_CHECKING:
+    import concurrent.futures
     from asyncio import AbstractEventLoop, Future
     from concurrent.futures import Executor
 
@@ -34,6 +35,16 @@ def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor |
     loop = loop or asyncio.get_running_loop()
     return loop.run_in_executor(executor or _executors.get(loop), contextvars.copy_context().run, _call, function,
                                 arguments, loop)
+
+
+def wrap_future(future: concurrent.futures.Future[_T]) -> Future[_T]:
+    """Like `asyncio.wrap_future()`, but also for a future that a greenlet of the loop's own thread completes."""
+    import asyncio
+
+    loop = asyncio.get_running_loop()
+    wrapped = asyncio.wrap_future(future, loop=loop)
+    future.add_done_callback(lambda _: _wake_from_greenlet(loop))
+    return wrapped
 
 
 async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
@@ -72,12 +83,17 @@ def reserve_executor(loop: AbstractEventLoop) -> object:
     return _executors.setdefault(loop, ThreadPoolExecutor(_THREADS_MAX, "raft"))
 
 
+def _wake_from_greenlet(loop: AbstractEventLoop) -> None:
+    """Wake a loop for a result from its own thread, which newer Pythons leave out."""
+    if threads_are_greenlets():
+        with contextlib.suppress(RuntimeError):     # The loop was closed meanwhile.
+            loop.call_soon_threadsafe(lambda: None)
+
+
 def _call(function: Callable[..., _T], arguments: tuple[Any, ...], loop: AbstractEventLoop) -> _T:
     try:
         return function(*arguments)
     except StopIteration as error:      # A future refuses this exception, and would never be done.
         raise RuntimeError(f"{function.__name__}() raised StopIteration") from error
     finally:
-        if threads_are_greenlets():     # Newer Pythons do not wake a loop for a result from its own thread.
-            with contextlib.suppress(RuntimeError):     # The loop was closed meanwhile.
-                loop.call_soon_threadsafe(lambda: None)
+        _wake_from_greenlet(loop)

@@ -17,7 +17,17 @@ def start_task(work: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop | 
     loop = loop or asyncio.get_running_loop()
     if loop.get_task_factory() is None:
         return loop.create_task(work, name=name)
-    return asyncio.Task(work, loop=loop, name=name)
+
+    async def after_creation() -> _T:
+        if task is None:
+            await asyncio.sleep(0)
+        return await work
+
+    after_creation.__qualname__ = getattr(work, "__qualname__", "task")     # A factory that traces tasks shows it.
+    task: asyncio.Task[_T] | None = None
+    task = loop.create_task(after_creation(), name=name)
+    task.add_done_callback(lambda _: work.close())      # It may be cancelled before it has begun.
+    return task
 
 
 async def shielded(work: Awaitable[_T]) -> _T:

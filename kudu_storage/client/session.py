@@ -33,6 +33,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer, not_reentered, uninterrupted
+from kudu_storage.background.blocking import wrap_future
 from kudu_storage.client.batcher import Batch, Gathering
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -521,7 +522,7 @@ at_process_end(flush=_drain_sessions, end=_end_sessions)
 
 
 async def _wait(futures: list[Future[None]], until: str) -> None:
-    await asyncio.wait([asyncio.wrap_future(future) for future in futures], return_when=until)
+    await asyncio.wait([wrap_future(future) for future in futures], return_when=until)
 
 
 def _errors_of(batch: Batch, written: Written) -> list[KuduError]:

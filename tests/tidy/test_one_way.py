@@ -13,6 +13,8 @@ JOBS = {
     "limit a wait: asyncio.timeout(), because wait_for() loses cancellations in Python 3.11": (
         r"(?<!`)asyncio\.wait_for\(", set()),
     "protect work from a cancellation: background/tasks.py": (r"(?<!`)asyncio\.shield\(", set()),
+    "await another thread's future: background/blocking.py": (
+        r"(?<!`)asyncio\.wrap_future\(", {"background/blocking.py"}),
     "start a task: background/tasks.py": (r"(?<!`asyncio)\.(create_task|ensure_future)\(", {
         "background/tasks.py",
         "admin/checksums.py"}),     # It has a TaskGroup.

@@ -10,7 +10,7 @@ from support.replicas.replica_process import free_addresses
 from support.waiting import WAIT_S, in_loop
 
 from consensus import RaftReplica, StateMachine
-from kudu_storage.background.tasks import shielded
+from kudu_storage.background.tasks import shielded, start_task
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="needs Python 3.12")
@@ -25,6 +25,30 @@ async def test_a_replica_applies_in_a_loop_with_eager_tasks(tmp_path):
         await replica.wait_for_leader(WAIT_S)
         for payload in b"first", b"second":
             assert await replica.propose(payload, timeout=WAIT_S) == payload
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("is_eager", [False, True] if sys.version_info >= (3, 12) else [False])
+def test_the_loops_factory_makes_each_task_but_cannot_begin_it(is_eager):
+    names, begun = [], []
+
+    def factory(loop, work, **_):
+        names.append(work.__qualname__)
+        return asyncio.eager_task_factory(loop, work) if is_eager else asyncio.Task(work, loop=loop)
+
+    async def work(number):
+        begun.append(number)
+        return number
+
+    async def main():
+        asyncio.get_running_loop().set_task_factory(factory)
+        start_task(work(1)).cancel()
+        task = start_task(work(2))
+        assert (names, begun) == ([work.__qualname__] * 2, [])
+        assert (await task, begun) == (2, [2])
+
+    asyncio.run(main())
+    gc.collect()
 
 
 async def waiting_for(work):
