@@ -77,7 +77,7 @@ class ParquetDirectory:
     def _common_schema(self) -> Any:
         schema = self._pyarrow.schema([])
         for part in self._parts:
-            with self._reading(part), open_parquet(part.path) as file:
+            with self._reading(part) as file:
                 self.row_count += file.metadata.num_rows
                 schema = self._pyarrow.unify_schemas([schema, self._plain(file.schema_arrow)],
                                                      promote_options="permissive")
@@ -107,7 +107,7 @@ class ParquetDirectory:
         """Record batches with these columns, file by file in the order of their names."""
         fields = [self.schema.field(title) for title in titles]
         for part in self._parts:
-            with self._reading(part), open_parquet(part.path) as file:
+            with self._reading(part) as file:
                 stored = [title for title in titles if title in file.schema_arrow.names]
                 constants = {field.name: self._constant(part, field) for field in fields if field.name not in stored}
                 for batch in file.iter_batches(batch_rows, columns=stored):
@@ -126,9 +126,13 @@ class ParquetDirectory:
                                "the file's directory gives it", path=part.path, column=column.name) from error
 
     @contextmanager
-    def _reading(self, part: _Part) -> Iterator[None]:
+    def _reading(self, part: _Part) -> Iterator[Any]:
         try:
-            yield
+            file = open_parquet(part.path)
+            try:
+                yield file
+            finally:
+                file.close(force=True)      # Otherwise pyarrow closes only what it has opened itself.
         except (self._pyarrow.ArrowException, OSError) as error:
             raise RowFileError(f"it cannot be read as a Parquet file of this directory: {error}",
                                path=part.path) from error
