@@ -292,6 +292,10 @@ class DiskError(KuduStorageError, OSError):
         return KuduStorageError.__str__(self)
 
 
+class PermissionDenied(DiskError, PermissionError):
+    """A directory cannot be searched, so it is unknown whether a file exists."""
+
+
 # -- block stores ------------------------------------------------------------------------------------------------------
 class NoSuchBlock(KuduStorageError, LookupError):
     """A block is in no data directory: it was deleted, or never became durable."""

@@ -34,6 +34,7 @@ from kudu_storage.fs.files.layout import (
     segment_sequence,
 )
 from kudu_storage.fs.files.pb_container import read_single
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
 from kudu_storage.local_replica.copy.copied_files import remove_log
@@ -176,7 +177,7 @@ class ReplicaFiles:
     def ensure_consensus(self, tablet_id: str, term: int, config: pb.RaftConfigPB) -> None:
         """Create consensus metadata for a replica that is being copied, unless it has some, so that it can vote."""
         path = self.consensus_path(tablet_id)
-        if not os.path.exists(path):
+        if not exists(path):
             write_consensus_metadata(path, consensus_metadata(None, term, config), disk=self._disk)
 
     # -- removing ------------------------------------------------------------------------------------------------------
@@ -232,6 +233,6 @@ class ReplicaFiles:
         return bool(superblock.orphaned_blocks)
 
     def _unlink(self, path: str) -> None:
-        if os.path.exists(path):
+        if exists(path):
             self._disk.unlink(path)
             self._disk.sync_dir(os.path.dirname(path))

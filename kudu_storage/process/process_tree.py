@@ -13,6 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kudu_storage.process.process_state import stat_fields
+
 _POLL_S: Final = 0.05
 
 
@@ -59,8 +61,7 @@ def _parents() -> dict[_Process, int]:
     """Return the parent's pid for each running process of this process's session."""
     parents, own_session = {}, os.getsid(0)
     for folder in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, ValueError):     # It has just exited.
-            fields = (folder / "stat").read_bytes().rpartition(b")")[2].split()     # See proc_pid_stat(5).
+        if fields := stat_fields(int(folder.name)):
             state, parent, _, session = fields[:4]
             if state != b"Z" and int(session) == own_session:
                 parents[_Process(int(folder.name), started_at=int(fields[19]))] = int(parent)

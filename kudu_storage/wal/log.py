@@ -729,8 +729,7 @@ class Log(LogConsumers, LogAppender):
 
         Called before files are removed, truncated or synced by name.
         """
-        if not self._directory.is_own:
-            self._directory.require_access()
+        if self._directory.is_replaced():
             self._writer.poison(errno.ESTALE)
             raise self._writer.poisoned()
 

@@ -10,7 +10,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
-from kudu_storage.fs.files.presence import exists
+from kudu_storage.fs.files.presence import status_of
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
 from kudu_storage.wal.reader import list_segments
@@ -42,15 +42,16 @@ class LogDirectory:
 
     @property
     def is_own(self) -> bool:
-        """Whether the path still refers to the locked directory, which may have been removed or replaced."""
+        """Whether the path is known to still refer to the locked directory."""
         try:
-            return _identity(os.stat(os.path.join(self.path, LOCK_NAME))) == self.identity
-        except OSError:
+            return not self.is_replaced()
+        except DiskError:
             return False
 
-    def require_access(self) -> None:
-        """Raise DiskError if `is_own` is false only because the directory cannot be accessed."""
-        exists(os.path.join(self.path, LOCK_NAME))
+    def is_replaced(self) -> bool:
+        """Whether the locked directory was removed or replaced. Raises DiskError if it cannot be accessed."""
+        status = status_of(os.path.join(self.path, LOCK_NAME))
+        return status is None or _identity(status) != self.identity
 
     def close(self) -> None:
         """Release the lock."""

@@ -13,7 +13,7 @@ from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Connection
 from kudu_storage.embedded.shared.messages import REQUEST, RESULT, decode, encode
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
-from kudu_storage.wal.shared.locks import is_stopped
+from kudu_storage.process.process_state import is_stopped
 
 
 class DirectoryStatus(NamedTuple):

@@ -10,7 +10,7 @@ import os
 import stat
 from typing import Final, Protocol, TypeAlias
 
-from kudu_storage.errors import DiskError
+from kudu_storage.errors import DiskError, PermissionDenied
 
 _ABSENT: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 _LocalPath: TypeAlias = str | os.PathLike[str]
@@ -24,7 +24,7 @@ class _RemotePath(Protocol):
 
 
 def exists(path: _LocalPath, *, follow_symlinks: bool = True) -> bool:
-    return _mode(path, follow_symlinks=follow_symlinks) != 0
+    return status_of(path, follow_symlinks=follow_symlinks) is not None
 
 
 def is_dir(path: _LocalPath | _RemotePath) -> bool:
@@ -39,15 +39,21 @@ def is_symlink(path: _LocalPath) -> bool:
     return stat.S_ISLNK(_mode(path, follow_symlinks=False))
 
 
-def _mode(path: _LocalPath, *, follow_symlinks: bool = True) -> int:
-    """Return the file's type and permissions, or 0 if there is no such file."""
+def status_of(path: _LocalPath, *, follow_symlinks: bool = True) -> os.stat_result | None:
+    """Return None if there is no such file."""
     try:
-        return os.stat(path, follow_symlinks=follow_symlinks).st_mode
+        return os.stat(path, follow_symlinks=follow_symlinks)
     except ValueError:      # No file can have this name.
-        return 0
+        return None
     except OSError as error:
         if error.errno in _ABSENT:
-            return 0
-        failure = DiskError(f"cannot access the path: {error.strerror}", path=os.fspath(path))
-        failure.errno, failure.strerror = error.errno, error.strerror
+            return None
+        error_class = PermissionDenied if isinstance(error, PermissionError) else DiskError
+        failure = error_class(f"cannot access the path: {error.strerror}", path=os.fspath(path))
+        failure.errno, failure.strerror, failure.filename = error.errno, error.strerror, error.filename
         raise failure from error
+
+
+def _mode(path: _LocalPath, *, follow_symlinks: bool = True) -> int:
+    status = status_of(path, follow_symlinks=follow_symlinks)
+    return 0 if status is None else status.st_mode

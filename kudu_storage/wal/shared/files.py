@@ -256,7 +256,7 @@ class SharedFiles:
 
     def _recover(self, settings: Settings) -> None:
         """J2. After a failure, the page still says that the log needs recovery."""
-        if not self.directory.is_own:
+        if self.directory.is_replaced():
             raise _disk_error("cannot recover the log", OSError(errno.ESTALE, "its directory was replaced"), self.path)
         self.page.begin_rewrite()
         tail = self.page.tail

@@ -13,7 +13,6 @@ import os
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.lock_file import LockFile
@@ -23,6 +22,7 @@ from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline
 from kudu_storage.errors import LogClosed, WaitTimeout
 from kudu_storage.fs.files.byte_locks import set_lock
+from kudu_storage.process.process_state import is_stopped
 from kudu_storage.process.unpatched import original
 from kudu_storage.wal.shared.layout import Cell, Lock
 
@@ -38,13 +38,6 @@ def holder_of(fd: int, lock: Lock) -> int:
     if lock is Lock.TAIL:
         return holder_pid_in(os.pread(fd, PAGE_BYTES, 0))
     return int.from_bytes(os.pread(fd, 8, Cell.HOLDERS + 8 * lock), "little")
-
-
-def is_stopped(pid: int) -> bool:
-    # The kernel cuts the name in this file after 15 bytes, also within a character.
-    with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in b"Tt"
-    return False
 
 
 def holder_text(pid: int, lock: Lock) -> str:

@@ -11,9 +11,10 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.page import SharedPage
 from kudu_storage.errors import LimitExceeded
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
+from kudu_storage.process.process_state import is_stopped
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.shared.layout import PARTICIPANT_BYTES, PARTICIPANTS_MAX, Cell, Field, Lock, field_of
-from kudu_storage.wal.shared.locks import holder_of, holder_text, is_stopped
+from kudu_storage.wal.shared.locks import holder_of, holder_text
 
 
 class Participants:

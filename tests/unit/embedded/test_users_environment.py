@@ -69,7 +69,7 @@ def test_log_gc_does_not_take_an_inaccessible_directory_for_a_deleted_one(tmp_pa
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         for _ in range(9):
             log.append(os.urandom(10_000)).wait()
-        with with_mode(tmp_path, 0), pytest.raises(KuduStorageError, match="Permission denied"):
+        with with_mode(tmp_path, 0), pytest.raises(PermissionError, match="Permission denied"):
             log.gc()
         assert log.append(b"entry").wait().last.index == 10
 
@@ -126,7 +126,7 @@ def test_a_parquet_file_can_have_a_latin_1_path(tmp_path):
 def test_a_process_name_can_end_within_a_character(tmp_path):
     run(r"""
         import os, pathlib
-        from kudu_storage.wal.shared.locks import is_stopped
+        from kudu_storage.process.process_state import is_stopped
         pathlib.Path("/proc/self/comm").write_bytes("\u0436".encode() * 8)
         assert not is_stopped(os.getpid())
         """, tmp_path)
@@ -175,5 +175,21 @@ def test_an_async_tablet_works_under_gevent(tmp_path):
             async with AsyncTablet.open(".") as table:
                 await table.insert((2,))
                 assert await table.count() == 2
+        asyncio.run(main())
+        """, tmp_path)
+
+
+@pytest.mark.slow
+def test_a_future_of_a_greenlet_wakes_the_loop(tmp_path):
+    pytest.importorskip("gevent")
+    run("""
+        from gevent import monkey, spawn
+        monkey.patch_all()
+        import asyncio, concurrent.futures
+        from kudu_storage.background.blocking import wrap_future
+        async def main():
+            future = concurrent.futures.Future()
+            spawn(future.set_result, 1)
+            assert await wrap_future(future) == 1
         asyncio.run(main())
         """, tmp_path)
