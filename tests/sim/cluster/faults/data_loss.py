@@ -6,12 +6,14 @@ operator to act after a loss, the fault does so.
 from __future__ import annotations
 
 import contextlib
+import functools
 import random
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 from consensus.raft.progress import Health
+from consensus.raft.status import Status
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from sim.cluster.admin import command, holding_redundancy, insist
 from sim.cluster.checks.healing import cluster_heals
@@ -210,32 +212,42 @@ def empty_most_masters(run: Run, rng: random.Random) -> None:
 @fault(weight=2, loses_data=True, flags={"log_force_fsync_all": False})
 def lose_unsynced_log(run: Run, rng: random.Random) -> None:
     """A power cut without --log_force_fsync_all. The server stays down until it is needed for no acknowledged write."""
+    def lagging_tablets() -> list[str]:
+        nonlocal census
+        return _lagging_tablets(census := Census(cluster), uuid, run.is_calm)
+
     cluster = run.cluster
     server = rng.choice(cluster.servers if len(cluster.masters) >= 3 else cluster.tservers)
     with _when_fully_replicated(run, rng, list(cluster.masters) if server.kind == "master" else [server]) as census:
         if not census or (len(census.tablets[MASTERS_TABLET].members) < 3 and server.kind == "master"):
             return
+        uuid = census.states[server].uuid
         wait_for_a_bad_moment(run, rng, [server])
         note(f"cut the power of {server}")
         server.cut_power(rng)
-        insist(run, "see the survivors of a power loss catch up",
-               lambda: _lagging_tablets(Census(cluster), census.states[server].uuid, run.is_calm))
+        insist(run, "see the survivors of a power loss catch up", lagging_tablets)
         if rng.random() < 0.5:
             interrupt_startup(run, rng, server)
         start(server)
+        for tablet_id in sorted(census.tablets.keys() - {MASTERS_TABLET}):
+            if survivor := _sole_survivor(census, tablet_id, uuid):
+                insist(run, "restore a majority", functools.partial(_restore_majority, run, tablet_id, uuid, survivor))
 
 
 def _lagging_tablets(census: Census, absent_uuid: str, is_calm: bool) -> list[str]:
     """Those that have the absent server as a member, and another member that lacks committed operations.
 
-    A member that has fallen behind log GC can be replaced only after the absent server is back, as in Kudu. That is
-    safe once no fault can stop the leader. Likewise for a member that has missed the tablet's creation and cannot vote.
+    A member that has fallen behind log GC, or was evicted, can be replaced only after the absent server is back, as in
+    Kudu. That is safe once no fault can stop the leader. Likewise for a member that has missed the tablet's creation
+    and cannot vote.
     """
     def has_caught_up(tablet_id: str, uuids: set[str], leader: str) -> bool:
         if is_calm and len(uuids) == 2 and any(
                 uuid in census.servers and not census.replica(uuid, tablet_id) for uuid in uuids):
             return True
-        rafts = {uuid: replica.raft for uuid in uuids if (replica := census.replica(uuid, tablet_id)) and replica.raft}
+        if is_calm and _sole_survivor(census, tablet_id, absent_uuid):
+            return True
+        rafts = _running_members(census, tablet_id)
         lead = rafts.get(leader)
         if lead is None or lead.leader_id != leader or len(rafts) < len(uuids):
             return False
@@ -246,3 +258,31 @@ def _lagging_tablets(census: Census, absent_uuid: str, is_calm: bool) -> list[st
     return [tablet_id for tablet_id, tablet in census.tablets.items() if absent_uuid in tablet.members
             and not has_caught_up(tablet_id, set(tablet.members) - {absent_uuid}, tablet.leader)] \
         if census.tablets else [MASTERS_TABLET]
+
+
+def _running_members(census: Census, tablet_id: str) -> dict[str, Status]:
+    return {uuid: replica.raft for uuid in census.tablets[tablet_id].members
+            if (replica := census.replica(uuid, tablet_id)) and replica.raft}
+
+
+def _sole_survivor(census: Census, tablet_id: str, absent_uuid: str) -> str | None:
+    """Return the only other voter, if another fault has cost the third since the tablet was fully replicated."""
+    for uuid, raft in _running_members(census, tablet_id).items():
+        lost = {peer.peer_id for peer in raft.peers if peer.health is Health.FAILED_UNRECOVERABLE} - {absent_uuid}
+        if set((raft.pending_config or raft.committed_config).voters) - lost == {uuid, absent_uuid}:
+            return uuid
+    return None
+
+
+def _restore_majority(run: Run, tablet_id: str, returned_uuid: str, survivor: str) -> object:
+    """Repair the tablet if the returned server's replica has failed too. Returns something true to be called again."""
+    census = Census(run.cluster)
+    if not census.tablets or survivor not in census.servers:
+        return "a server is down"
+    replica = census.replica(returned_uuid, tablet_id)
+    if tablet_id not in census.tablets or (replica and replica.raft):
+        return None
+    if not replica or replica.state != "FAILED":
+        return returned_uuid in census.tablets[tablet_id].members
+    address = census.servers[survivor].address
+    return command(run, "remote_replica", "unsafe_change_config", address, tablet_id, survivor)
