@@ -25,7 +25,7 @@ from kudu_storage.local_replica.lifecycle import read_times
 from kudu_storage.local_replica.lifecycle.open_checks import check_superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.generation import generation_file
-from kudu_storage.tablet.stores.superblock_extras import extras_of
+from kudu_storage.tablet.stores.superblock_extras import extras_of, is_later
 from kudu_storage.wal.backup.pinned_log import TRIES, PinnedLog, SourceChanged, pause, pinned_log
 from kudu_storage.wal.number_file import NumberFile
 
@@ -112,7 +112,8 @@ def _pin(roots: ServerRoots, tablet_id: str, held: contextlib.ExitStack) -> Pinn
         raise NotFound("the replica has no log segments", path=directory, advice="mount their disk, or restore them")
     return PinnedTablet(watch.superblock, files.superblock_path, read_consensus_metadata(cmeta_of(files)).message,
                         cmeta_of(files), log, NumberFile(os.path.join(directory, read_times.FILE)).number,
-                        generation if generation > extras_of(watch.superblock.message).generation else 0, server_files)
+                        generation if is_later(generation, extras_of(watch.superblock.message).generation) else 0,
+                        server_files)
 
 
 def _server_files(directory: str) -> dict[str, bytes]:

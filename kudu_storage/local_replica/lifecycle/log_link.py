@@ -8,7 +8,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.generation import generation_file
 from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.tablet.stores.superblock_extras import extras_of
+from kudu_storage.tablet.stores.superblock_extras import extras_of, is_later
 from kudu_storage.tablet.stores.view import View
 
 
@@ -18,7 +18,7 @@ class TabletLogLink:
     def __init__(self, rows: TabletRows, superblock: pb.TabletSuperBlockPB, log_directory: str, disk: Disk) -> None:
         self._rows, self._disk = rows, disk
         self._file = generation_file(log_directory)
-        if self._file.number > (generation := extras_of(superblock).generation):
+        if is_later(self._file.number, generation := extras_of(superblock).generation):
             self._file.write(generation, disk)      # The log had all that this older superblock lacks.
 
     def needed_from(self, superblock: pb.TabletSuperBlockPB) -> int:

@@ -44,11 +44,18 @@ def store_generation(superblock: pb.TabletSuperBlockPB, previous: pb.TabletSuper
     return extras.generation
 
 
+def is_later(logged: int, stored: int) -> bool:
+    """Whether the log's generation is after a superblock's. Generations begin anew once Kudu has dropped the extras."""
+    origin, count = divmod(logged, 1 << _COUNT_BITS)
+    stored_origin, stored_count = divmod(stored, 1 << _COUNT_BITS)
+    return count > stored_count or origin not in (0, stored_origin)
+
+
 def precedes(superblock: pb.TabletSuperBlockPB, generation: int) -> bool:
     """Whether a superblock is known to be older than that generation."""
     extras = extras_of(superblock)
     if extras.ListFields():
-        return extras.generation < generation
+        return is_later(generation, extras.generation)
     # Either the generations began with this superblock, or one of Kudu's tools has rewritten the latest one.
     return generation >> _COUNT_BITS == _stores_digest(superblock)
 

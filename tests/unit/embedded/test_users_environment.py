@@ -69,8 +69,9 @@ def test_log_gc_does_not_take_an_inaccessible_directory_for_a_deleted_one(tmp_pa
     with Log.open(tmp_path, create=True, segment_size="16KiB") as log:
         for _ in range(9):
             log.append(os.urandom(10_000)).wait()
-        with with_mode(tmp_path, 0), pytest.raises(PermissionError, match="Permission denied"):
+        with with_mode(tmp_path, 0), pytest.raises(KuduStorageError, match="Permission denied") as raised:
             log.gc()
+        assert isinstance(raised.value, PermissionError)
         assert log.append(b"entry").wait().last.index == 10
 
 

@@ -274,3 +274,25 @@ def test_a_superblock_without_extras_is_refused_only_if_it_is_older(tmp_path: Pa
         with pytest.raises(CorruptionError, match="older than the log"):
             Tablet.open(copy, read_only=read_only)
         assert texts(live, read_only=read_only) == dict.fromkeys(range(20), "x" * 5000)
+
+
+@pytest.mark.parametrize("flush_count", range(1, 5))      # Each gives other digests, which have no order.
+def test_a_superblock_from_before_kudu_dropped_the_extras_is_older(tmp_path: Path, flush_count: int) -> None:
+    live = tmp_path / "live"
+    Tablet.create(live, schema_of({"id": "int64 key", "text": "string"})).close()
+    for _ in range(flush_count):
+        drop_extras(live)
+        with Tablet.open(live) as tablet:
+            write(tablet, "upsert", -1)
+            tablet.flush()
+    copy = shutil.copytree(live, tmp_path / "copy", ignore=shutil.ignore_patterns("wals", "consensus-meta"))
+    drop_extras(live)
+    with Tablet.open(live, segment_size="16KiB", compression="none") as tablet:
+        for key in range(20):
+            write(tablet, "insert", key, text="x" * 5000)
+        tablet.flush()
+        wait_until(lambda: tablet.log.first_index > 15, "log GC")
+    for name in "wals", "consensus-meta":
+        shutil.copytree(live / name, copy / name)
+    with pytest.raises(OutdatedSuperblock):
+        Tablet.open(copy)
