@@ -410,6 +410,13 @@ class StackWorld:
     def _fault_deafen(self, node: Node) -> None:
         self.network.block([(o, node.name) for o in self.nodes], self.random.randint(50, 1500) / 1000)
 
+    def _fault_fade(self, _: Node) -> None:
+        """The leader first hears nothing and then reaches nobody, so only the older of its proposals survive."""
+        name, seconds = self.leader_hint, self.random.randint(500, 1500) / 1000
+        self.network.block([(other, name) for other in self.nodes], seconds)
+        self.loop.call_later(self.random.randint(5, 30) / 1000, self.network.block,
+                             [(name, other) for other in self.nodes], seconds)
+
     def _fault_clock_jump(self, node: Node) -> None:
         node.wall_offset_us = self.random.randint(-CLOCK_ERROR_US // 2, CLOCK_ERROR_US // 2)
 
@@ -473,5 +480,5 @@ class StackWorld:
 _FAULT_WEIGHTS = {"crash": 4, "crash_between_effects": 4, "crash_all": 1, "isolate": 2, "deafen": 2, "split": 2,
                   "break_link": 3, "pause": 4, "clock_jump": 2, "slow_disk": 2, "full_disk": 2, "broken_disk": 1,
                   "transfer": 3, "step_down": 2, "run_election": 2, "config": 4, "network": 2, "snapshot": 2,
-                  "fall_behind": 1, "lose_files": 3}
+                  "fall_behind": 1, "lose_files": 3, "fade": 3}
 FAULTS, _WEIGHTS = list(_FAULT_WEIGHTS), list(_FAULT_WEIGHTS.values())
