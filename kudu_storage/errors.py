@@ -1028,7 +1028,8 @@ class RequestDenied(ReplicaError, ValueError):
     """The group does not allow this configuration change, leadership transfer or operation. Nothing was changed.
 
     Args:
-        reason: The violated rule: the name of a consensus.raft.Refusal, "OLD_VERSION", "NO_QUORUM" or "NOT_ADMIN".
+        reason: The violated rule: the name of a consensus.raft.Refusal, "OLD_VERSION", "NO_QUORUM",
+            "NOT_PROMOTABLE" or "NOT_ADMIN".
     """
 
     kind = "request_denied"

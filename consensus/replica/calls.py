@@ -29,7 +29,15 @@ from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
 from consensus.replica.arguments import payload_of
-from consensus.replica.changes import ConfigPlan, known_name, names_of, wanted_changes, why_no_quorum, why_redundant
+from consensus.replica.changes import (
+    ConfigPlan,
+    as_learner,
+    known_name,
+    names_of,
+    wanted_changes,
+    why_no_quorum,
+    why_redundant,
+)
 from consensus.replica.comparison import Comparison
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.first_start import absent_members
@@ -321,7 +329,8 @@ class ReplicaCalls(ReplicaBase):
         """Change the group's membership, and wait until the change is committed.
 
         One request may add, remove, promote or demote at most one voter. It is refused, with the reason "NO_QUORUM",
-        unless a majority of the resulting voters shows that it can log an operation.
+        unless a majority of the resulting voters shows that it can log an operation. A new voter that this majority
+        would need is added as a learner first.
 
         Args:
             add: Names and addresses of new members. They join as learners and become voters once they have caught up.
@@ -414,6 +423,10 @@ class ReplicaCalls(ReplicaBase):
                 async with asyncio.timeout(timeout):
                     if (refusal := await self._prove_quorum(changes, cas)) is not None:
                         return refusal
+            except RequestDenied:
+                if (learners := tuple(map(as_learner, changes))) == changes:
+                    raise
+                changes = learners
             except TimeoutError:
                 raise Timeout("the Raft config was not changed, because no majority of its new voters has logged an "
                               "operation in time", maybe_applied=False) from None
@@ -442,11 +455,15 @@ class ReplicaCalls(ReplicaBase):
             if isinstance(after := config_after(state, changes, cas), Refusal):
                 if after is not Refusal.CHANGE_PENDING or self._loop.time() > until_s:      # as during a promotion
                     return after
-            elif not (why := why_no_quorum(after.voters, peers, index, since_us)):
+            elif why := why_no_quorum(after.voters, self.name, peers, index, since_us):
+                if self._loop.time() > until_s or peers.keys().isdisjoint(after.voters):
+                    raise RequestDenied(f"the voters {', '.join(after.voters)} would have no majority, because {why}",
+                                        reason="NO_QUORUM", advice="repair or remove that member first")
+            elif why := "".join(self._comparison.why_not_promotable(one) or "" for one in after.voters if one in peers):
+                if self._loop.time() > until_s:
+                    raise RequestDenied(f"the learner cannot become a voter, because {why}", reason="NOT_PROMOTABLE")
+            else:
                 return None
-            elif self._loop.time() > until_s:
-                raise RequestDenied(f"the voters {', '.join(after.voters)} would have no majority, because {why}",
-                                    reason="NO_QUORUM", advice="repair or remove that member first")
             await asyncio.sleep(self._timing.heartbeat_us / 64e6)
         return Refusal.NOT_LEADER
 

@@ -87,16 +87,24 @@ def why_redundant(changes: tuple[Change, ...], config: Config) -> str:
     return ""
 
 
-def why_no_quorum(voters: tuple[str, ...], peers: Mapping[str, Progress], index: int, since_us: int) -> str:
+def why_no_quorum(voters: tuple[str, ...], leader: str, peers: Mapping[str, Progress], index: int,
+                  since_us: int) -> str:
     """Return why these voters could not serve, or "" if a majority has logged `index` and is not stalled.
 
-    The leader has appended that operation at `since_us`. A voter that is not among its `peers` counts as working.
+    The leader has appended that operation at `since_us`. A voter that is not among its `peers` has shown nothing.
     """
     causes = [f"there is no response from {name}" if peer.contact_us <= since_us
               else f"{name} has not logged operation {index}" if peer.match_index < index
               else f"the state machine of {name} is stalled"
               for name, peer in peers.items() if name in voters and (peer.match_index < index or peer.quiescing)]
+    causes += [f"{name} is new" for name in voters if name != leader and name not in peers]
     return "" if len(voters) - len(causes) >= majority_size(len(voters)) else " and ".join(causes)
+
+
+def as_learner(change: Change) -> Change:
+    """Turn the addition of a voter into that of a learner which is promoted once it has caught up."""
+    is_new_voter = (change.change_type, change.member_type) == (ChangeType.ADD, MemberType.VOTER)
+    return replace(change, member_type=MemberType.NON_VOTER, promote=True) if is_new_voter else change
 
 
 def known_name(name: str, config: Config) -> str:

@@ -128,3 +128,20 @@ async def test_a_slow_hash_is_computed_once(tmp_path):
         assert (await client.acheck(30)).is_consistent
         await healthy(client)
         assert [replica.machine.hash_count for replica in group.replicas.values()] == [1, 1, 1]
+
+
+@in_loop
+async def test_an_explicit_change_makes_no_voter_of_a_member_that_does_not_work(tmp_path):
+    group = Operated(tmp_path)
+    a = await group.start("a", peers={"a": group.peers["a"]})
+    await group.leader()
+    await a.change_config(changes=[Change(ChangeType.ADD, "b", MemberType.VOTER, address=group.peers["b"])])
+    assert await a.propose(b"x") == 1
+    await group.start("b", join=True)
+    await until(lambda: a.status().config.voters == ("a", "b"))
+    await group.start("c", join=True)
+    await hang_apply(group, "c")
+    await a.change_config(add={"c": group.peers["c"]}, learner=True)
+    with pytest.raises(RequestDenied, match="c has not confirmed"):
+        await a.change_config(changes=[Change(ChangeType.MODIFY, "c", MemberType.VOTER)])
+    await group.__aexit__()
