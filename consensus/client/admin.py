@@ -265,6 +265,7 @@ class AdminCalls:
         errors = list(views.values())
         if all(isinstance(error, AuthenticationRefused | NotFound) for error in errors):
             raise errors[0]     # Waiting does not help with these.
+        self._session().warn_of_founder(newest_of(views), views)
         return addresses, views
 
     async def _ask_each(self, addresses: Mapping[str, str], timeout: float | None, *command: Any) -> dict[str, Any]:

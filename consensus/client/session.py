@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 import os
 from collections.abc import Mapping
@@ -56,6 +57,7 @@ from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.connection import ClientConnection, Reply
 from kudu_storage.rpc.core.framing import Method
 
+_log = logging.getLogger(__name__)
 # A member that does not respond is left after this time, by when the others have replaced a hung leader. The time
 # doubles, so that an operation that is merely slow completes too.
 _ATTEMPT_S: Final = 2.0
@@ -101,7 +103,7 @@ class Session:
         self._known_index = self._group_id = 0
         self._identified: dict[str, ClientConnection | None] = {}       # by address (S4)
         self._identifying: dict[str, asyncio.Task[None]] = {}
-        self._is_closed = False
+        self._is_closed = self._has_warned = False
 
     async def propose(self, payload: bytes, timeout: float | None) -> Any:
         if len(payload) > _PAYLOAD_BYTES_MAX:
@@ -231,13 +233,23 @@ class Session:
         view = await self._status_of(channel, _ATTEMPT_S_MAX)
         connection = channel.connection
         if view and view["group_id"] not in (0, self._group_id):
-            if len(view["members"]) == 1 and view["config_index"] < 0 and view["backup"] is None:
+            if _is_lone_founder(view):
                 others = await asyncio.gather(*map(self._status_at, self._addresses))
                 if self._group_id or any(other and other["group_id"] not in (0, view["group_id"])
                                          and view["name"] in other["members"] for other in others):
                     raise ConnectionClosed(f"member {view['name']} has founded another group with the same name")
+                self.warn_of_founder(view, dict(zip(self._addresses, others, strict=False)))
             self._group_id = view["group_id"]
         self._identified[address] = connection
+
+    def warn_of_founder(self, view: Any, others: Mapping[str, Any]) -> None:
+        """While the other members are silent, an emptied founder looks like one whose group is yet to grow (S4)."""
+        silent = [name for name, other in others.items() if not isinstance(other, dict)]
+        if silent and view and _is_lone_founder(view) and not self._has_warned:
+            self._has_warned = True
+            _log.warning("%s has founded the group %r alone, and there is no response from %s; if they were members, "
+                         "it has lost its files, and must be started with all members in peers",
+                         view["name"], self._group, " and ".join(silent))
 
     async def _status_at(self, address: str) -> Any:
         """It has a channel of its own, because a member that has not started yet would make the usual one back off."""
@@ -353,6 +365,10 @@ class Session:
     def _open_channel(self, address: str) -> Channel:
         channel = self._channels[address] = Channel(*split_address(address), self._options)
         return channel
+
+
+def _is_lone_founder(view: Any) -> bool:
+    return len(view["members"]) == 1 and view["config_index"] < 0 and view["backup"] is None
 
 
 def _settle(replying: asyncio.Future[Reply], outcome: Reply | RpcError) -> None:

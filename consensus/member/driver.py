@@ -92,6 +92,7 @@ class Driver(DriverBase):
         self._callers = callers
         self._owner = owner
         self._stamp = stamp
+        self.on_corruption: Callable[[KuduStorageError, str], None] = lambda error, peer: None
         self._inputs: deque[Input | Proposals] = deque()
         self._proposals: Proposals | None = None    # the last of the inputs, if it may still grow
         self._unappended: list[Call] | None = None    # of the batch between the inputs and the log
@@ -362,6 +363,8 @@ class Driver(DriverBase):
         elif error is not None and still_leads and state.timing.kudu_rules and _is_corruption(error):
             self.fail(error)        # another leader will catch the peer up, and the master replaces this replica
         elif isinstance(error, KuduStorageError) or error is None:
+            if error is not None and still_leads and _is_corruption(error):
+                self.on_corruption(error, to)
             failure = SendFailure.COLLECTED if isinstance(error, Collected) else SendFailure.UNREACHABLE
             self.feed(SendFailed(to, request.seq, failure))
         else:

@@ -87,7 +87,7 @@ class Comparison:
         self._me, self._path, self._disk, self._host, self._note = me, path, disk, host, note
         self.versions, self._is_on_disk = versions, is_on_disk
         self.ask: Ask | None = None     # None if the transport cannot carry the comparison
-        self.agreed_index = self._wanted_index = self._doubted_index = self._diverged_index = 0
+        self.agreed_index = self._wanted_index = self._doubted_index = self._diverged_index = self._former_group_id = 0
         self._own, self._earlier = Outcomes(1, 0), Outcomes(1, 0)
         self.rolled_back: dict[int, str] = {}
         self._stored = Stored(Outcomes(1, 0))
@@ -123,7 +123,7 @@ class Comparison:
         self._applier, self._own = None, record.outcomes_until(snapshot_index, state_index)
         self.agreed_index = max(min(record.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
-        self._is_open, self._stored = True, stored
+        self._is_open, self._stored, self._former_group_id = True, stored, stored.group_id
         if self._is_on_disk or stored.diverged_index or earlier.last > max(self._opened_index, 1):
             await self.store()
 
@@ -139,7 +139,7 @@ class Comparison:
         self._host._spawn(self._run(member))
 
     def end(self) -> None:
-        self._member = None
+        self._former_group_id, self._member = self._group_id(), None
         self._wake()
 
     async def close(self) -> None:
@@ -153,10 +153,13 @@ class Comparison:
             stored = Stored(self._outcomes().newest(ERRORS_STORED_MAX), self.agreed_index,
                             self._is_open and self._is_on_disk, self.versions.known, self._diverged_index,
                             self._earlier if self._earlier.last > self.agreed_index else None, self.versions.uses,
-                            self.versions.first)
+                            self.versions.first, self._group_id())
             if stored != self._stored:
                 await to_the_end(write_stored, self._path, stored, self._disk)
                 self._stored, self._has_warned = stored, False
+
+    def _group_id(self) -> int:
+        return self._former_group_id if self._member is None else self._member.raft.state.origin.group_id
 
     async def _try_to_store(self) -> None:
         try:

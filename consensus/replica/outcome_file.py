@@ -45,6 +45,7 @@ class Stored(NamedTuple):
     earlier: Outcomes | None = None
     uses: Mapping[int, Use] = {}
     first_version: int = 0
+    group_id: int = 0       # It tells whose state this is after the loss of the metadata.
 
     def outcomes_until(self, snapshot_index: int, state_index: int) -> Outcomes:
         """Return those that are known of the operations in a state, which may be ahead of its snapshot."""
@@ -77,7 +78,8 @@ def unpack_outcomes(plain: Any, extras: Mapping[str, Any]) -> Outcomes:
 
 def _encode(stored: Stored) -> bytes:
     versions, outcomes = pack(stored.versions, stored.outcomes.newest(ERRORS_STORED_MAX), uses=stored.uses,
-                              earlier=stored.earlier and stored.earlier.plain(), first_version=stored.first_version)
+                              earlier=stored.earlier and stored.earlier.plain(), first_version=stored.first_version,
+                              group_id=stored.group_id)
     fields = {"outcomes": outcomes, "agreed_index": stored.agreed_index, "is_open": stored.is_open,
               "versions": versions, "diverged_index": stored.diverged_index}
     versions[f"{_CHECKSUM}{crc32c(json.dumps(fields).encode())}"] = 0
@@ -93,7 +95,8 @@ def _decode(data: bytes) -> Stored:
     versions, extras = unpack_versions(found.versions)
     return Stored(unpack_outcomes(found.outcomes, extras), int(found.agreed_index), bool(found.is_open), versions,
                   int(found.diverged_index), Outcomes.from_plain(extras["earlier"]) if extras.get("earlier") else None,
-                  uses_from_plain(extras.get("uses", {})), int(extras.get("first_version", 0)))
+                  uses_from_plain(extras.get("uses", {})), int(extras.get("first_version", 0)),
+                  int(extras.get("group_id", 0)))
 
 
 def read_stored(path: str) -> Stored:

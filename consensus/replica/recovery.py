@@ -70,7 +70,8 @@ def first_config(me: str, peers: Mapping[str, str], join: bool) -> Config:
 
 
 def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
-                 open_log: Callable[[str, OpId], Log], provider: KeyProvider | None = None) -> Found:
+                 open_log: Callable[[str, OpId], Log], provider: KeyProvider | None = None, *,
+                 repairs: bool = False) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
     make_directory(directory, disk)
     instance_file = os.path.join(directory, "instance")
@@ -89,7 +90,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
                                      make_origin=partial(restored_origin, snapshot))
     make_directory(os.path.join(directory, "snapshots"), disk)
     if _is_lost(wal, metadata, snapshot, me):       # Recreating the directory first would hide the loss after a crash.
-        metadata.forget(has_history=snapshot is not None)
+        metadata.forget(has_history=repairs or snapshot is not None)
     make_directory(wal, disk)
     if not metadata.origin.admitted and not list_segments(wal):
         remove_manifest(wal, disk)

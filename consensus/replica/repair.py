@@ -2,8 +2,8 @@
 
     what is corrupt         what is set aside           until it has caught up, the member votes (R17)
     the log                 the log                     by the last operation that the log had, if that is known
-    the snapshot            also the snapshot           likewise; a state on disk is readmitted, to get a snapshot
-    the metadata            also the metadata           not at all: it has forgotten its votes, and is readmitted
+    the snapshot            it, and an incomplete log   likewise; a state on disk is readmitted, to get a snapshot
+    the metadata            all three                   not at all: it has forgotten its votes, and is readmitted
     a record beside them    that file                   as usual
 
 E1  The vote floor is durable before any file is moved. It is recorded even if nothing is to be repaired, because an
@@ -22,6 +22,7 @@ from consensus.member.metadata import MetadataFile
 from consensus.raft.configuration import Config
 from consensus.raft.origin import UNKNOWN_FLOOR
 from consensus.replica.backups import backup_of
+from consensus.replica.outcome_file import read_stored
 from consensus.replica.snapshots import read_snapshot
 from consensus.transport.configs import config_from, record_config
 from consensus.transport.extras import GROUP_ID_FIELD, new_origin
@@ -39,10 +40,10 @@ from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_scan import scan_log
 from kudu_storage.wal.reader import sequence_of_name
 
-LOG, SNAPSHOT, METADATA = "wals", "snapshots", "consensus-meta"
+LOG, SNAPSHOT, METADATA, _INSTANCE = "wals", "snapshots", "consensus-meta", "instance"
 _RECORDS: Final = ("addresses", "outcomes", "removal")
-_WITH_PEERS: Final = ("start this member with repair=True, or move its directory and its state machine's files away; "
-                      "its peers then refill it")
+_EMPTY: Final = "move its directory and its state machine's files away; its peers then refill it"
+_WITH_PEERS: Final = f"start this member with repair=True, or {_EMPTY}"
 _CHOOSE: Final = ("move its directory and its state machine's files away, and start it with all members in peers; or "
                   "stop the other group")
 _ALONE: Final = "restore a backup of the group, since no other voter is known that could refill this member"
@@ -52,15 +53,16 @@ class Repair:
     """The repairs of one member, whose log is closed. All methods may raise DiskError or LogLocked."""
 
     def __init__(self, directory: str, tablet_id: str, me: str, first: Config, names: Names, disk: Disk, *,
-                 is_synced: bool, is_on_disk: bool) -> None:
+                 is_synced: bool, is_on_disk: bool, is_encrypted: bool) -> None:
         self._directory, self._tablet_id, self._me, self._first = directory, tablet_id, me, first
         self._names, self._disk, self._is_synced, self._is_on_disk = names, disk, is_synced, is_on_disk
+        self._is_encrypted = is_encrypted
 
     def part_of(self, error: BaseException) -> str | None:
         """Return the directory whose file is corrupt, or None if a repair cannot help."""
         if not isinstance(error, CorruptionError) or isinstance(error, NewerVersion):
             return None
-        return next((part for part in (LOG, SNAPSHOT, METADATA, *_RECORDS)
+        return next((part for part in (LOG, SNAPSHOT, METADATA, _INSTANCE, *_RECORDS)
                      if (error.path or "").startswith(self._path(part))), None)
 
     def handle(self, error: CorruptionError, *, is_enabled: bool) -> str:
@@ -68,8 +70,12 @@ class Repair:
         """
         if (part := self.part_of(error)) is None or (part in _RECORDS and not is_enabled):
             raise error
+        if part == _INSTANCE and (self._is_encrypted or not is_enabled):
+            error.advice = f"restore this file, which has the member's key, or {_EMPTY}" if self._is_encrypted \
+                else "start this member with repair=True"
+            raise error
         with self._locked():
-            if part in _RECORDS:
+            if part in (_INSTANCE, *_RECORDS):
                 return self._set_aside(part)
             metadata = None if part == METADATA else self._metadata()
             if not self._can_be_refilled(metadata):
@@ -86,8 +92,9 @@ class Repair:
                 error.advice = _WITH_PEERS
                 raise error
             if metadata is None:
-                return self._start_over(fixed64_field(self._snapshot_config(), GROUP_ID_FIELD),
-                                        floor.term if floor else 0)
+                return self._start_over(self._group_id(), floor.term if floor else 0)
+            if part == SNAPSHOT and self._needs_no_snapshot():
+                return self._set_aside(SNAPSHOT)
             if floor is None or (part == SNAPSHOT and (self._is_on_disk or not floor.index)):
                 metadata.forget(has_history=True)
             return self._set_aside(LOG) if part == LOG else self._set_aside(LOG, SNAPSHOT)
@@ -118,6 +125,17 @@ class Repair:
             return False        # Its group has not started yet.
         return metadata.config.voters != (self._me,) or origin.vote_floor.index > 0
 
+    def _needs_no_snapshot(self) -> bool:
+        with contextlib.suppress(CorruptionError, NotFound):
+            return scan_log(self._path(LOG)).first_index == 1 and not exists(self._path(SNAPSHOT) + ".loading")
+        return False
+
+    def _group_id(self) -> int:
+        found = fixed64_field(self._snapshot_config(), GROUP_ID_FIELD)
+        with contextlib.suppress(CorruptionError):
+            return found or read_stored(self._path("outcomes")).group_id
+        return 0
+
     def _metadata(self) -> MetadataFile | None:
         with contextlib.suppress(CorruptionError):
             if exists(path := self._path(METADATA)):
@@ -142,7 +160,7 @@ class Repair:
                  if not path.endswith(".loading")]      # That marker describes the state machine's own files.
         copy = set_aside(self._directory, self._tablet_id, paths, self._disk)
         with contextlib.suppress(OSError):      # It keeps the key of these files through a rotation.
-            self._disk.link(os.path.join(self._directory, "instance"), os.path.join(copy, "instance"))
+            self._disk.link(self._path(_INSTANCE), os.path.join(copy, _INSTANCE))
         return copy
 
     def _locked(self) -> contextlib.AbstractContextManager[object]:
@@ -151,7 +169,7 @@ class Repair:
         return contextlib.closing(LogDirectory(path, True, self._disk)) if exists(path) else contextlib.nullcontext()
 
     def _path(self, part: str) -> str:
-        return os.path.join(self._directory, part, self._tablet_id)
+        return os.path.join(self._directory, part if part == _INSTANCE else f"{part}/{self._tablet_id}")
 
 
 def advise(error: BaseException) -> None:

@@ -270,7 +270,8 @@ class RaftReplica(ReplicaCalls):
         for name in self._peers:
             self._transport.names.add(name)
         self._repair = Repair(self.folder, self.tablet_id, self.name, self._first, self._transport.names, self._disk,
-                              is_synced=self._is_synced, is_on_disk=self._disk_state is not None)
+                              is_synced=self._is_synced, is_on_disk=self._disk_state is not None,
+                              is_encrypted=self._key_provider is not None)
         found = await self._repaired(self._open_and_restore)
         try:
             if self._disk_state is not None:
@@ -329,7 +330,7 @@ class RaftReplica(ReplicaCalls):
     def _open(self) -> Found:
         self._removal.open()
         found = open_replica(self.folder, self.name, self.tablet_id, self._first, self._transport.names, self._disk,
-                             self._open_log, self._key_provider)
+                             self._open_log, self._key_provider, repairs=self._repairs)
         try:
             self._members.open(found)
             self._set_aside = tuple(copies_set_aside(self.folder, self.tablet_id))
@@ -388,6 +389,7 @@ class RaftReplica(ReplicaCalls):
             self.name, self.tablet_id, log=found.log, metadata=found.metadata, recovered=recovered,
             timing=self._timing, clock=clock, random=self._random or SystemRandom(), transport=self._transport,
             make_machine=applier_on, owner=_Events(self))
+        member.driver.on_corruption = self._found_corruption
         # A state on disk may have had contents before the first operation.
         member.driver.copies_to_new_learners = on_disk is not None and self._has_snapshots
         self._copies = CopySender(
@@ -557,9 +559,12 @@ class RaftReplica(ReplicaCalls):
                 copy = await to_the_end(partial(self._repair.handle, error, is_enabled=self._repairs))
                 self._warn(f"has moved its corrupt files to {copy}: {error.path}: {error.detail}")
 
-    def _found_corruption(self, error: KuduStorageError) -> None:
-        """Called in the event loop each time that the scrub reads a bad file."""
-        if self._life is not Life.CLOSED:
+    def _found_corruption(self, error: KuduStorageError, peer: str | None = None) -> None:
+        """Called in the event loop each time that the scrub, or the catch-up of this peer, reads a bad file."""
+        if peer is not None:
+            advise(error)
+            self._failures.failed(peer, f"{self.name} cannot read the operations that the peer lacks: {error}")
+        elif self._life is not Life.CLOSED:
             self._trail.note(f"the scrub has found a problem: {error}")
         is_loss = getattr(error, "errno", None) in (None, errno.EIO, errno.ENOENT)
         if self._repairs and is_loss and self._running is not None and not self._receiving.locked():

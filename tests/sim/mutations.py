@@ -321,7 +321,7 @@ DRIVER = [
              "tests/unit/replica/test_replica_repair.py", ""),
     Mutation("origin.O5", "an emptied founder keeps its second group", "consensus/replica/replica.py", "elif is_from_former_group(self._core, message)",
              "elif False", "", "tests/unit/replica/test_replica_repair.py", ""),
-    Mutation("origin.O1", "a replica that kept its vote but lost its log treats the log as empty", "consensus/replica/recovery.py", "        metadata.forget(has_history=snapshot is not None)", "        pass", "",
+    Mutation("origin.O1", "a replica that kept its vote but lost its log treats the log as empty", "consensus/replica/recovery.py", "        metadata.forget(has_history=repairs or snapshot is not None)", "        pass", "",
              "tests/unit/replica/test_replica_emptied.py", ""),
     Mutation("log_port.L1", "an append is reported durable when it is queued", _TAIL,
              "        self._pending.append(pending)\n", "        self._pending.append(pending)\n        self._loop.call_soon(self.events.durable, pending.batch)\n", "",

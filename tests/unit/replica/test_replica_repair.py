@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import random
 import shutil
@@ -83,6 +82,8 @@ async def test_a_repaired_member_elects_no_lagging_one_and_is_refilled(tmp_path,
     machine = on_disk.get if is_on_disk else lambda name: Register()
     group = await stopped_with_c_behind(tmp_path, machine, repair=True, key=bytes(32) if is_on_disk else None)
     FAULTS[fault](tmp_path / "b")
+    if fault == "a corrupt snapshot":       # A complete log could replace it.
+        FAULTS["no first segment"](tmp_path / "b")
     kept_count = len(segments(tmp_path / "b"))
     await group.start("c", sm=machine("c"))
     await group.start("b", sm=machine("b"))
@@ -98,6 +99,43 @@ async def test_a_repaired_member_elects_no_lagging_one_and_is_refilled(tmp_path,
     await group.__aexit__()
     for one in on_disk.values():
         one.close()
+
+
+@pytest.mark.parametrize("file", ["snapshots/*", "instance"])
+@in_loop
+async def test_a_complete_log_outlives_the_files_beside_it(tmp_path, file):
+    group = await stopped_with_c_behind(tmp_path, repair=True)
+    flip(min((tmp_path / "b").glob(file)))
+    await asyncio.gather(*map(group.start, "bc"))
+    await is_refilled(group)
+    assert group.values("c") == VALUES
+    await group.__aexit__()
+
+
+@pytest.mark.parametrize("fault", ["no log", "corrupt metadata"])
+@in_loop
+async def test_a_state_on_disk_is_repaired_before_its_first_snapshot(tmp_path, fault):
+    async with Operated(tmp_path, kind=OnSqlite, repair=True) as group:
+        await write(group, VALUES[:2])
+        await group.stop("b")
+        FAULTS[fault](tmp_path / "b")
+        b = await group.start("b")
+        await is_refilled(group)
+        assert [one.decode() for one in b.machine.payloads()] == VALUES[:2]
+
+
+@pytest.mark.parametrize("repairs", [False, True])
+@in_loop
+async def test_a_leader_that_cannot_read_what_a_peer_lacks_repairs_itself_or_says_so(tmp_path, repairs):
+    group = await stopped_with_c_behind(tmp_path, repair=repairs, cache_size="16KiB")
+    await asyncio.gather(*map(group.start, "ab"))
+    leader = await group.leader()
+    await group.level()
+    FAULTS["a corrupt entry"](tmp_path / leader.name)
+    await group.start("c")
+    await until(lambda: group.values("c") == VALUES if repairs
+                else any("repair=True" in failure.text for failure in leader.status().failures))
+    await group.__aexit__()
 
 
 @pytest.mark.parametrize("fault", [name for name in FAULTS if name != "no log"])
@@ -263,10 +301,9 @@ async def test_a_repaired_state_on_disk_is_not_continued_by_a_recovered_group(tm
     await c.unsafe_change_config(["c"])
     await (await group.leader()).snapshot()
     await c.propose_many([b"other"] * 30)
-    with contextlib.suppress(InvalidArgument):      # Nothing tells which group the state belongs to.
-        b = await group.start("b", sm=machines["b"])
-        await c.change_config(add={"b": group.peers["b"]})
-        await until(lambda: b.failure or any("diverged" in failure.text for failure in c.status().failures))
+    b = await group.start("b", sm=machines["b"])
+    await c.change_config(add={"b": group.peers["b"]})
+    await until(lambda: b.failure or any("diverged" in failure.text for failure in c.status().failures))
     await group.__aexit__()
     assert b"other" not in machines["b"].payloads()
 
@@ -308,6 +345,17 @@ async def test_an_emptied_founder_returns_to_its_group_and_no_client_uses_it_bef
     await is_refilled(group)
     assert group.values("a") == [VALUES[0], "second"]
     await group.__aexit__()
+
+
+@in_loop
+async def test_a_new_client_warns_of_a_lone_founder_whose_peers_are_silent(tmp_path, caplog):
+    group = Group(tmp_path, wire=True)
+    await group.start("a", peers={"a": group.peers["a"]})
+    async with consensus.connect(group.peers) as client, consensus.connect(group.peers) as operator:
+        await client.apropose(b"first")
+        await operator.astatus()
+    await group.__aexit__()
+    assert caplog.text.count("a has founded the group 'default' alone") == 2
 
 
 @in_loop
