@@ -40,7 +40,10 @@ CURRENT_NAMES: Final = {
     "consensus.tserver.command": "kudu_servers.commands.tserver",
     **_moved("consensus.replica", "consensus.member",
              "_driver _log_port _member admin catch_up clock driver failures log_marks log_port member metadata ports "
-             "reads rounds tombstone waiters"),
+             "reads rounds waiters"),
+    "consensus.member.tombstone": "kudu_servers.tablet_manager.tombstone",
+    "consensus.replica.tombstone": "kudu_servers.tablet_manager.tombstone",
+    "consensus.transport.vitals": "kudu_servers.base.vitals_wire",
     **_moved("kudu_storage.common", "kudu_storage.schema",
              "arrow_types cell_text column_view frames keys partial_row partition plain_values raw_cells row_codec "
              "row_values schema types user_types"),

@@ -28,7 +28,7 @@ FOUNDERS_MAX: Final = 64
 # A tablet server's heartbeat has this field, a bool that is true, while one of its disks is down to its reserve.
 _LACKS_SPACE_FIELD: Final = 2001
 _LACKS_SPACE: Final = b"\x88\x7d\x01"
-VITALS_FIELD: Final = 2002          # bytes, in a heartbeat (vitals.py)
+VITALS_FIELD: Final = 2002          # bytes, in a heartbeat of a tablet server
 _CERTIFICATE_FIELD: Final = 2003    # CertificatePB, in a heartbeat
 _CLUSTER_CA_FIELD: Final = 2020     # ClusterCaPB, in a heartbeat and in its response
 _ENFORCES_ACCESS_FIELD: Final = 2030        # one byte, 0 or 1, in a heartbeat

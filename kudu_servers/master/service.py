@@ -18,9 +18,9 @@ from google.protobuf.message import Message
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.codes import AppStatus
 from consensus.transport.extras import certificate_of, cursor_of, enforces_access, lacks_space
-from consensus.transport.vitals import vitals_of
 from kudu_servers.base.access import Callers
 from kudu_servers.base.generic import printable
+from kudu_servers.base.vitals_wire import vitals_of
 from kudu_servers.master.authorization import enforcement_warning
 from kudu_servers.master.catalog_manager import CatalogManager
 from kudu_servers.master.group import SERVICE, host_port

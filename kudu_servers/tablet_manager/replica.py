@@ -23,7 +23,6 @@ from enum import IntEnum
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from consensus.member.tombstone import Tombstone
 from consensus.raft.inputs import LimitAppends, Quiesce
 from consensus.raft.status import Status
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
@@ -31,6 +30,7 @@ from consensus.transport.ports import TabletCopier
 from kudu_servers.base.generic import printable
 from kudu_servers.tablet_manager.backoff import Backoff
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
+from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared

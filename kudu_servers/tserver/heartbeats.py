@@ -15,8 +15,8 @@ from typing import Any, Final
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
 from consensus.transport.extras import mark_lacking_space, put_certificate, put_cursor, put_enforces_access
-from consensus.transport.vitals import put_vitals
 from kudu_servers.base.server import ServerBase
+from kudu_servers.base.vitals_wire import put_vitals
 from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports

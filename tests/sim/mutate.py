@@ -198,7 +198,7 @@ catches the bug. The fourth has the first seed that catches it unaided, among {c
 only cost time, are masked by a second rule, or need what the simulators lack (readers, logs without syncs). The test
 suite runs a sample of the mutations (`tests/sim/test_mutations.py`).
 
-R1 to R16 are the [invariants of Raft](../../docs/internals/raft.md#the-invariants), and W1 to W8 are
+R1 to R17 are the [invariants of Raft](../../docs/internals/raft.md#the-invariants), and W1 to W8 are
 [those of the log](../../docs/architecture.md#rules-of-the-log). Every other label begins with the module that states
 it: `origin` is about [empty directories](../../docs/internals/raft.md#an-empty-directory); `driver`, `log_port`,
 `rounds` and `state_machine` are parts of a [replica](../../docs/internals/replica.md); `wal/core` is the log's native

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from consensus.transport.vitals import Vitals
+from kudu_servers.base.vitals_wire import Vitals
 from kudu_servers.master.state.tservers import TServer, TServers
 from kudu_storage.common.durations import BOUNDS_S
 

@@ -19,7 +19,6 @@ from typing import Any
 
 from consensus.member.driver import Driver
 from consensus.member.member import Member
-from consensus.member.tombstone import Tombstone
 from consensus.raft.core import Raft
 from consensus.raft.state import State
 from kudu_servers.master.leader.catalog import Tablet
@@ -27,6 +26,7 @@ from kudu_servers.master.leader.replica_tasks import ReplicaTasks
 from kudu_servers.master.rules.replication import Health
 from kudu_servers.tablet_manager import files
 from kudu_servers.tablet_manager.replica import ManagedReplica
+from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError, InternalError, NotFound

@@ -20,7 +20,7 @@ AREAS = {
     "log GC": ("kudu_storage/local_replica/replicated/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
     "retries": ("kudu_storage/client/cluster/{writer,retry_policy,request_ids,attempts,write_order}",
                 "kudu_storage/local_replica/replicated/results_file"),
-    "elections": ("consensus/raft/{vote_protocol,election}", "consensus/member/tombstone"),
+    "elections": ("consensus/raft/{vote_protocol,election}", "kudu_servers/tablet_manager/tombstone"),
     "re-replication": ("kudu_servers/master/{rules/replication,leader/replica_tasks}",
                        "kudu_servers/tablet_manager/incoming_copy"),
     "bootstrap": ("kudu_storage/local_replica/{replicated,lifecycle}/recovery", "consensus/member/recovery",

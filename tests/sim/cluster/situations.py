@@ -9,8 +9,8 @@ from typing import Any
 from consensus.member.driver import Driver
 from consensus.member.log_port import ReplicaLog
 from consensus.member.member import Member
-from consensus.member.tombstone import Tombstone
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
+from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.local_replica.replicated.log_retention import KeptLog

@@ -12,12 +12,12 @@ from support.rpc.consensus_wire import TABLET
 from support.rpc.transport_nodes import DEADLINE_S, FakeAdmin, Node, group
 
 from consensus.member.metadata import MetadataFile
-from consensus.member.tombstone import Tombstone
 from consensus.raft import UpdateRequest, VoteDenial, VoteRequest, voters
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.transport import Endpoint, TransportOptions
 from consensus.transport.codes import AppStatus, CopyDenial, TabletError, TabletRefusal
 from consensus.transport.ports import CopyRequest
+from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import OpId
 from kudu_storage.fs import Disk
