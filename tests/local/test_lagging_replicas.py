@@ -127,7 +127,7 @@ def test_the_last_replica_of_a_tablet_can_be_copied() -> None:
         insert(table, 1)
         survivor = next(server for server in source.tservers if server is not source.leader(table))
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Cluster, "by_distance", lambda _, all_: sorted(all_, key=lambda s: s.uuid != survivor.uuid))
+            patch.setattr(Cluster, "by_distance", lambda _, all_: [one for one in all_ if one.uuid == survivor.uuid])
             wait_until(table.scanner().set_selection("closest").count, "the follower to have the row")
         source.kill(*(server for server in source.tservers if server is not survivor))
         copy = ("table", "copy", source.master_addresses, "t", target.master_addresses,
