@@ -1,20 +1,28 @@
 """Keeps the files of a replica that is replaced, since they may be the only copy of some data. Does blocking I/O.
 
     ROOT/set-aside/<tablet id>/<number>/        has the layout of ROOT, so that the offline commands can read it
+    ROOT/set-aside/<tablet id>.tail/<number>/   likewise, with only a segment that was truncated at a hole
 """
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
+import stat
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.fs.files.presence import exists, is_dir
+from kudu_storage.common.limits import MIB
+from kudu_storage.fs.files.layout import TEMPORARY_INFIX
+from kudu_storage.fs.files.presence import exists, is_dir, is_file, status_of
 
 SET_ASIDE: Final = "set-aside"
 COPIES_MAX: Final = 2       # of each tablet: the oldest one, and the newest
+TAIL_SUFFIX: Final = ".tail"
 _UNFINISHED: Final = "unfinished"
+_PAGE_BYTES: Final = 4096
 
 
 def copies_set_aside(root: str, tablet_id: str) -> list[str]:
@@ -33,16 +41,83 @@ def tablets_set_aside(root: str) -> list[str]:
 def set_aside(root: str, tablet_id: str, paths: Iterable[str], disk: Disk) -> str:
     """Durably move those of these files and directories below `root` that exist, in order. Returns their new root.
 
-    Raises OSError.
+    Each leaves its place atomically, even if it must be copied from another file system. Of a symbolic link, the
+    contents are copied and the link is removed. Raises OSError.
     """
     copy = _next_copy(root, tablet_id)
-    for path in filter(exists, paths):
-        target = os.path.join(copy, os.path.relpath(path, root))
-        _make_directories(os.path.dirname(target), disk)
-        disk.rename(path, target)
-        disk.sync_dir(os.path.dirname(target))
-        disk.sync_dir(os.path.dirname(path))
+    try:
+        for path in filter(exists, paths):
+            target = os.path.join(copy, os.path.relpath(path, root))
+            _make_directories(os.path.dirname(target), disk)
+            if stat.S_ISLNK(os.lstat(path).st_mode) or not _rename(path, target, disk):
+                _move_by_copying(path, target, os.path.join(os.path.dirname(copy), _UNFINISHED), disk)
+    except OSError:
+        with contextlib.suppress(OSError):
+            remove_unfinished_copy(root, tablet_id, disk)
+            if not any(names for _, _, names in os.walk(copy)):     # It would be kept in place of a real copy.
+                remove_tree(copy, disk)
+        raise
     return copy
+
+
+def _rename(path: str, target: str, disk: Disk) -> bool:
+    """Rename durably, or return False if the target is on another file system."""
+    try:
+        disk.rename(path, target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        return False
+    disk.sync_dir(os.path.dirname(target))
+    disk.sync_dir(os.path.dirname(path))
+    return True
+
+
+def _move_by_copying(path: str, target: str, unfinished: str, disk: Disk) -> None:
+    discarded = os.path.join(os.path.dirname(path), f".{os.path.basename(path)}{TEMPORARY_INFIX}")
+    for leftover in unfinished, discarded:
+        remove_tree(leftover, disk)
+    _copy_tree(path, unfinished, disk)
+    for old, new in (unfinished, target), (path, discarded):
+        disk.rename(old, new)
+        disk.sync_dir(os.path.dirname(new))
+    remove_tree(discarded, disk)
+
+
+def _copy_tree(source: str, target: str, disk: Disk) -> None:
+    if is_dir(source):
+        disk.make_dir(target)
+        for name in sorted(os.listdir(source)):
+            _copy_tree(os.path.join(source, name), os.path.join(target, name), disk)
+        disk.sync_dir(target)
+    elif is_file(source):
+        copy_file(Path(source), target, disk)
+
+
+def copy_file(source: Path, target: str, disk: Disk) -> None:
+    """Copy and sync a file, with zeros in place of unreadable pages."""
+    with source.open("rb", buffering=0) as file:
+        size_bytes = os.fstat(file.fileno()).st_size
+        fd = disk.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        try:
+            for offset in range(0, size_bytes, MIB):
+                if data := _read(file.fileno(), offset, MIB).rstrip(b"\0"):     # Preallocated space becomes a hole.
+                    disk.write(fd, data, offset, target)
+            disk.truncate(fd, size_bytes)
+            disk.sync(fd, target)
+        finally:
+            disk.close(fd)
+
+
+def _read(fd: int, offset: int, size_bytes: int) -> bytes:
+    try:
+        return os.pread(fd, size_bytes, offset)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    if size_bytes == _PAGE_BYTES:
+        return bytes(_PAGE_BYTES)
+    return b"".join(_read(fd, at, _PAGE_BYTES) for at in range(offset, offset + size_bytes, _PAGE_BYTES))
 
 
 @contextlib.contextmanager
@@ -62,13 +137,13 @@ def new_copy(root: str, tablet_id: str, disk: Disk) -> Iterator[str]:
 
 def remove_unfinished_copy(root: str, tablet_id: str, disk: Disk) -> None:
     """Remove what a crash within new_copy() has left."""
-    _remove_tree(os.path.join(root, SET_ASIDE, tablet_id, _UNFINISHED), disk)
+    remove_tree(os.path.join(root, SET_ASIDE, tablet_id, _UNFINISHED), disk)
 
 
 def remove_surplus_copies(root: str, tablet_id: str, disk: Disk) -> None:
     """Remove the copies beyond COPIES_MAX. Call it only if the replica has caught up since the last one was made."""
     for copy in copies_set_aside(root, tablet_id)[COPIES_MAX - 1:-1]:
-        _remove_tree(copy, disk)
+        remove_tree(copy, disk)
 
 
 def _next_copy(root: str, tablet_id: str) -> str:
@@ -76,11 +151,16 @@ def _next_copy(root: str, tablet_id: str) -> str:
     return os.path.join(root, SET_ASIDE, tablet_id, str(int(os.path.basename(earlier[-1])) + 1 if earlier else 1))
 
 
-def _remove_tree(top: str, disk: Disk) -> None:
-    for directory, _, names in os.walk(top, topdown=False):
-        for name in names:
-            disk.unlink(os.path.join(directory, name))
-        disk.remove_dir(directory)
+def remove_tree(top: str, disk: Disk) -> None:
+    """Remove a directory or a file, if it exists. Symbolic links are not followed."""
+    if (status := status_of(top, follow_symlinks=False)) is None:
+        return
+    if stat.S_ISDIR(status.st_mode):
+        for name in sorted(os.listdir(top)):
+            remove_tree(os.path.join(top, name), disk)
+        disk.remove_dir(top)
+    else:
+        disk.unlink(top)
 
 
 def _make_directories(directory: str, disk: Disk) -> None:
