@@ -67,7 +67,17 @@ def highest_named(directory: str) -> OpId:
 def record_former_end(directory: str, end: OpId, disk: Disk) -> None:
     """Record beside a log that its owner has had this operation, which the segments do not show. Raises DiskError."""
     if end > former_end(directory):
-        NumberFile(os.path.join(directory, _FORMER_END_NAME)).write(end.index, disk, details=b"%d" % end.term)
+        _write_former_end(directory, end, disk)
+
+
+def lower_former_end(directory: str, end: OpId, disk: Disk) -> None:
+    """Give up the lost operations after this one. Raises DiskError."""
+    if end < former_end(directory):
+        _write_former_end(directory, end, disk)
+
+
+def _write_former_end(directory: str, end: OpId, disk: Disk) -> None:
+    NumberFile(os.path.join(directory, _FORMER_END_NAME)).write(end.index, disk, details=b"%d" % end.term)
 
 
 def former_end(directory: str) -> OpId:
