@@ -48,7 +48,7 @@ def stale(client: bytes, number: int) -> CallRefused:
 
 
 def clock_unconfirmed() -> TabletRefusal:
-    return throttled("the server has restarted, and no master or peer has confirmed its clock yet")
+    return throttled("the server has restarted or its time has jumped, and no master or peer has confirmed its clock")
 
 
 def too_far_ahead() -> TabletRefusal:

@@ -5,8 +5,8 @@ peers: its log would keep them after the clock is corrected, and clients would p
 them. So the server compares its clock with the masters' before it opens a replica, and repeatedly while its hybrid
 clock is held back (hybrid_clock.H7). If no master responds in time, the server goes on from its last timestamp until
 one does, or until a peer's clock agrees with its own. Meanwhile it assigns no timestamp to a write or a snapshot, since
-that could lie in the past (hybrid_clock.H8). It does so even without such a tablet, because one snapshot scan would
-leave its hybrid clock in the future.
+that could lie in the past (hybrid_clock.H9). It does so even without such a tablet, because one snapshot scan would
+leave its hybrid clock in the future. It waits in the same way after its machine's clock has jumped ahead.
 
 May not touch: files. Runs on the event loop.
 """
@@ -17,6 +17,7 @@ import contextlib
 import logging
 import random
 from collections.abc import Callable, Collection, Sequence
+from itertools import pairwise
 from typing import Final
 
 from consensus.transport.identity import GENERIC
@@ -44,6 +45,7 @@ class ClockCheck:
                  peers: Callable[[], Collection[tuple[str, int]]]) -> None:
         self._clock, self._masters, self._options, self._peers = clock, masters, options, peers
         self._has_compared = False
+        clock.expects_references = bool(masters)
 
     async def compare_at_start(self, *, has_sole_voter: bool) -> None:
         """Wait for a master if there is a tablet with one replica, and time seems to have passed since the last run."""
@@ -90,17 +92,32 @@ class ClockCheck:
 
     async def run(self) -> None:
         """Compare the clocks again while this one is held back, until cancelled."""
+        asks_peers = False      # They do not overrule a master.
         while True:
             await asyncio.sleep(_INTERVAL_S)
-            if self._clock.is_held_back() and not await self._compare() and self._clock.is_unconfirmed:
-                peers = sorted(self._peers())
-                await asyncio.gather(*map(self._ask_peer, random.sample(peers, min(len(peers), _PEERS_MAX))))
+            asks_peers = self._clock.is_held_back() and not await self._compare() \
+                and (asks_peers or self._clock.is_unconfirmed)
+            if asks_peers:
+                await self._compare_with_peers()
 
-    async def _ask_peer(self, peer: tuple[str, int]) -> None:
-        """Follow the machine's clock if the peer's agrees with it. One that differs does not show which is right."""
+    async def _compare_with_peers(self) -> None:
+        """Follow the machine's clock if a peer's agrees with it.
+
+        Otherwise follow a time that two clocks confirm, of which the held-back one may be one.
+        """
+        peers = sorted(self._peers())
+        responses = await asyncio.gather(*map(self._ask_peer, random.sample(peers, min(len(peers), _PEERS_MAX))))
+        leads_us = sorted([0, *(lead_us for lead_us in responses if lead_us is not None)])
+        agreed_us = [later for earlier, later in pairwise(leads_us) if later - earlier < LEAP_US_MAX]
+        if agreed_us and self._clock.is_held_back():
+            self._clock.hold_back(self._clock.time_us() + agreed_us[-1])
+
+    async def _ask_peer(self, peer: tuple[str, int]) -> int | None:
+        """Return how far a peer's clock is ahead of the held-back one, or None if it does not respond."""
         peer_us = await self._time_us(peer)
         if abs(peer_us - system_us()) < LEAP_US_MAX:
             self._clock.observe(from_micros(system_us()))
+        return peer_us - self._clock.time_us() if peer_us else None
 
     async def _time_us(self, server: tuple[str, int]) -> int:
         """Return a server's time in microseconds since 1970, or 0 if the request fails."""

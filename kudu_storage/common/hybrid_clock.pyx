@@ -14,8 +14,10 @@ H5  Threads share it without a lock, which would cost more than all else here. B
 H6  After keep_bound(), no timestamp is returned or observed before a bound at or above it is recorded.
 H7  A machine's clock that is ahead of the first reference counts as having leaped (H3), unless timestamps have passed
     that reference already. Given a reference, the timestamps after a leap keep to it, and no longer gain on it.
-H8  Without any reference, the time that seems to have passed since the previous process can count as a leap too. The
-    clock is then unconfirmed: its timestamps may lie in the past, so no write and no new snapshot may take one.
+H8  Without any reference, the time that seems to have passed since the previous process can count as a leap too.
+H9  A leap may be right, as after a virtual machine was paused. If its owner looks for references, the clock is
+    unconfirmed from each leap until it gets one: its timestamps may lie in the past, so no write and no new snapshot
+    may take one.
 """
 from libc.stdint cimport int64_t
 
@@ -60,7 +62,9 @@ cdef class HybridClock:
     cdef object _latest         # a Python int, so that no timestamp from outside makes it wrap around
     # Where the machine's clock stood when it was last followed, and where `elapsed_us` did. Replaced together.
     cdef int64_t _followed_us, _followed_at_us
-    cdef bint _leaped, _has_reference, _was_compared, _is_unconfirmed
+    cdef bint _leaped, _has_reference, _was_compared
+    cdef public bint expects_references     # H9
+    cdef int64_t _known_error_us            # how far the last reference has shown the machine's clock to be ahead
     cdef object _bound, _raise_bound        # H6; both None without keep_bound()
     cdef object _bound_before_restart
 
@@ -107,8 +111,13 @@ cdef class HybridClock:
 
     @property
     def is_unconfirmed(self):
-        """Whether the present is unknown (H8)."""
-        return self._is_unconfirmed and self.is_held_back()
+        """Whether the present is unknown (H9)."""
+        if not self.expects_references:
+            return False
+        believable_us = self._believable_us()
+        if not self._leaped:
+            return False
+        return not self._known_error_us or self._wall_us() - believable_us > self._known_error_us + LEAP_US_MAX
 
     def time_us(self):
         """The present in microseconds since 1970, for measuring ages: the machine's clock, unless it is held back."""
@@ -120,7 +129,6 @@ cdef class HybridClock:
         Only the first reference is compared with the machine's clock. If a later one is behind, it was set back.
         """
         is_first, self._was_compared = not self._was_compared, True
-        self._is_unconfirmed = False
         if not self.is_held_back() and is_first and self.is_ahead_of(reference_us):
             ahead_s = (self._wall_us() - reference_us) / 1e6
             if (self._latest >> LOGICAL_BITS) > reference_us + AHEAD_US_MAX:
@@ -136,7 +144,7 @@ cdef class HybridClock:
                          "clocks is corrected", ahead_s)
         if self._leaped:
             self._advance_to(reference_us)
-            self._has_reference = True
+            self._has_reference, self._known_error_us = True, self._wall_us() - self._followed_us
 
     def hold_at_latest(self):
         """Go on from the latest timestamp, until a reference or another's timestamp confirms the machine's clock (H8).
@@ -145,7 +153,7 @@ cdef class HybridClock:
         """
         at_us = self._elapsed_us()
         self._followed_us, self._followed_at_us = self._latest >> LOGICAL_BITS, at_us
-        self._leaped = self._has_reference = self._is_unconfirmed = True
+        self._leaped = self._has_reference = True
 
     cdef int _advance_to(self, confirmed_us) except -1:
         """After a leap: go on from a time that is known to have come, unless timestamps have passed it."""
@@ -220,6 +228,7 @@ cdef class HybridClock:
                 _log.warning("this machine's clock jumped ahead by %.1f s: timestamps catch up gradually, unless another "
                              "process's clock confirms the jump", (wall_us - paced_us) / 1e6)
             return paced_us
-        self._leaped = self._has_reference = self._is_unconfirmed = False
+        self._leaped = self._has_reference = False
+        self._known_error_us = 0
         self._followed_us, self._followed_at_us = wall_us, elapsed_us
         return wall_us
