@@ -2,7 +2,7 @@
 
     no replica --created or copied--> follower <--> leader: one `Leader` for each term
                                          ^--reopened-- failed on a disk error;  corrupt: the master exits,
-                                                                                unless a peer can replace its log
+                                                                                unless a leader soon replaces its log
 
  S1  A leader serves requests only after it has applied and loaded everything that earlier terms wrote.
  S2  A single master keeps serving lookups while its disk is full, since no other master can have changed the catalog.
@@ -55,6 +55,7 @@ from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 
 _TICK_S: Final = 1.0
+_COPY_WAIT_S: Final = 30.0      # With a corrupt log, the master exits unless a tablet copy begins within this time.
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -194,10 +195,13 @@ class CatalogManager:
         replica = self.manager.replicas.get(MASTERS_TABLET)
         return None if replica is None else replica.failure
 
-    def _will_recover(self) -> bool:
-        """Whether the replica has failed, and the manager will open it again or a leader will replace it."""
-        replica = self.manager.replicas.get(MASTERS_TABLET)
-        return replica is not None and (replica.awaits_copy or is_transient(replica.failure))
+    async def _is_replaced(self) -> bool:
+        """Wait for a leader to replace the failed replica, if one can, and return whether one has begun."""
+        replica = self.manager.replicas[MASTERS_TABLET]
+        if not replica.awaits_copy:
+            return False
+        await self.changed.until(lambda: not replica.awaits_copy, _COPY_WAIT_S)
+        return not replica.awaits_copy or replica.transition is not None
 
     async def _release(self, tablet_id: str) -> None:
         await self._end_role_task()
@@ -216,9 +220,9 @@ class CatalogManager:
             failure = self._failure()
             if self.tablet is not None:
                 await self._run_role(self.tablet)
-            elif self._will_recover():
-                await self.changed.until(lambda: not self._will_recover(), None)
-            elif failure is not None:
+            elif is_transient(failure):     # the manager opens the replica again
+                await self.changed.until(lambda: not is_transient(self._failure()), None)
+            elif failure is not None and not await self._is_replaced():
                 raise failure
 
     async def _run_role(self, tablet: ReplicatedTablet) -> None:
