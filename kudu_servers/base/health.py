@@ -7,6 +7,7 @@ May not touch: files. Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -19,7 +20,7 @@ from kudu_servers.base.space import SpaceMonitor
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.errors import BadFrame, RpcError
+from kudu_storage.errors import BadFrame, KuduStorageError, RpcError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
@@ -28,6 +29,7 @@ from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import CallRefused, Request, Service, parse_message
 
 SERVICE: Final = "kudu_storage.HealthService"
+CHECK_HEALTH: Final = Method(SERVICE, "CheckHealth")
 PEERS_MAX: Final = 10_000       # of one request
 _PEER_TIMEOUT_S_MAX: Final = 60.0
 _IDENTIFY: Final = Method(CONSENSUS, "GetNodeInstance")
@@ -59,11 +61,15 @@ class HealthService:
     async def _check_health(self, request: Request) -> bytes:
         asked = parse_message(pb.CheckHealthRequestPB, request)
         if asked.tablet_id:
-            return self._replica_health(asked.tablet_id, asked.dest_uuid).SerializeToString()
+            tablet = next((one for one in self.tablets()
+                           if (one.tablet_id, one.member.name) == (asked.tablet_id, asked.dest_uuid)), None)
+            return (pb.CheckHealthResponsePB(history=await self._history(tablet)) if asked.with_history
+                    else self._replica_health(tablet)).SerializeToString()
         if len(asked.peer_uuids) > PEERS_MAX:
             raise CallRefused(f"Invalid argument: a request may name at most {PEERS_MAX} peers",
                               code=RpcCode.ERROR_INVALID_REQUEST)
-        uuids = sorted({printable(uuid[:80]) for uuid in asked.peer_uuids})
+        # Only running replicas tell the addresses of peers, so an unknown one says nothing about the network.
+        uuids = sorted(filter(self._peers.address, {printable(uuid[:80]) for uuid in asked.peer_uuids}))
         timeout_s = min(max(asked.peer_timeout_ms, 1) / 1000, _PEER_TIMEOUT_S_MAX)
         errors = await asyncio.gather(*(self._error_of(uuid, timeout_s) for uuid in uuids))
         disks = await in_thread(self._space.measure_data_disks) if asked.with_disks else []
@@ -76,37 +82,47 @@ class HealthService:
             cluster_ca=self._keyring.cluster_ca, disks=disks, scrub=_scrub_of(self.tablets()),
             archive_failure=printable(archive_failures[0]) if archive_failures else None,
             archive_failure_count=len(archive_failures) or None, set_aside=list(map(printable, copies)),
+            unfilled_tablet_ids=[one.tablet_id for one in self.tablets()
+                                 if (state := one.member.raft.state).lacks_acknowledged and state.leader_id is None],
             peer_errors={uuid: printable(error) for uuid, error in zip(uuids, errors, strict=True) if error}
         ).SerializeToString()
 
-    def _replica_health(self, tablet_id: str, uuid: str) -> pb.CheckHealthResponsePB:
-        for tablet in self.tablets():
-            if (tablet.tablet_id, tablet.member.name) == (tablet_id, uuid) and not tablet.has_scrub_problems \
-                    and self._space.shortage is None and (status := tablet.status()) is not None:
-                return pb.CheckHealthResponsePB(intact_commit_index=status.commit_index)
+    def _replica_health(self, tablet: ReplicatedTablet | None) -> pb.CheckHealthResponsePB:
+        if tablet is not None and not tablet.has_scrub_problems and self._space.shortage is None \
+                and (status := tablet.status()) is not None:
+            return pb.CheckHealthResponsePB(intact_commit_index=status.commit_index)
         return pb.CheckHealthResponsePB()
 
-    async def call_peer(self, uuid: str, method: Method, request: bytes, timeout_s: float) -> Reply:
-        """Send an RPC on the connection that the replicas use. Raises RpcError."""
-        done: asyncio.Future[Reply | RpcError] = asyncio.get_running_loop().create_future()
-
-        def settle(outcome: Reply | RpcError) -> None:
-            if not done.cancelled():
-                done.set_result(outcome)
-
-        self._peers.start_call(uuid, method, request, settle, timeout_s)
-        if not isinstance(outcome := await done, Reply):
-            raise outcome
-        return outcome
+    async def _history(self, tablet: ReplicatedTablet | None) -> pb.HistoryPB:
+        if tablet is not None and (lineage := tablet.rows.lineage) is not None:
+            with contextlib.suppress(KuduStorageError):
+                await in_thread(lineage.read_up_to, applied_index := tablet.rows.applied_index)
+                return pb.HistoryPB(applied_index=applied_index, term_starts=[
+                    pb.TermStartPB(term=term, index=index, timestamp=at) for term, index, at in lineage.starts])
+        return pb.HistoryPB(applied_index=0)
 
     async def _error_of(self, uuid: str, timeout_s: float) -> str | None:
         """Return why a peer cannot be reached, or None."""
         try:
-            reply = await self.call_peer(uuid, _IDENTIFY, b"", timeout_s)
+            reply = await call_peer(self._peers, uuid, _IDENTIFY, b"", timeout_s)
             found = printable(parse(pb.GetNodeInstanceResponsePB, reply.message).node_instance.permanent_uuid[:80])
         except (RpcError, BadFrame) as error:
             return error.detail
         return None if found == uuid else f"the server at {self._peers.address(uuid)} has the UUID {found}"
+
+
+async def call_peer(peers: Peers, uuid: str, method: Method, request: bytes, timeout_s: float) -> Reply:
+    """Send an RPC on the connection that the replicas use. Raises RpcError."""
+    done: asyncio.Future[Reply | RpcError] = asyncio.get_running_loop().create_future()
+
+    def settle(outcome: Reply | RpcError) -> None:
+        if not done.cancelled():
+            done.set_result(outcome)
+
+    peers.start_call(uuid, method, request, settle, timeout_s)
+    if not isinstance(outcome := await done, Reply):
+        raise outcome
+    return outcome
 
 
 def _scrub_of(tablets: Sequence[ReplicatedTablet]) -> pb.ScrubPB | None:

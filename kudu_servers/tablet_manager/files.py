@@ -37,14 +37,14 @@ from kudu_storage.fs.files.layout import (
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.fs.set_aside import copies_set_aside, remove_unfinished_copy, tablets_set_aside
+from kudu_storage.fs.set_aside import copies_set_aside, remove_tree, remove_unfinished_copy, tablets_set_aside
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
 from kudu_storage.local_replica.copy.copied_files import remove_log
 from kudu_storage.local_replica.copy.journal import CopyJournal
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
 from kudu_storage.local_replica.copy.salvage import salvage
 from kudu_storage.protos import pb
-from kudu_storage.wal.fill.acknowledged import former_end, last_acknowledged
+from kudu_storage.wal.fill.acknowledged import former_end, last_acknowledged, lower_former_end
 
 _log = logging.getLogger(logger_name(__name__))
 # Opening a rowset takes about as long as replaying this many bytes of log.
@@ -202,6 +202,9 @@ class ReplicaFiles:
         """Return the highest OpId that a corrupt log has had, or None if that is unknown. Raises OSError."""
         return last_acknowledged(self._log_directory(tablet_id), was_synced=was_synced)
 
+    def lower_vote_floor(self, tablet_id: str, floor: OpId) -> None:
+        lower_former_end(self._log_directory(tablet_id), floor, self._disk)
+
     def mark_diverged(self, tablet_id: str) -> None:
         """Record that the replica has committed operations which a leader lacks."""
         directory = self._log_directory(tablet_id)
@@ -214,6 +217,10 @@ class ReplicaFiles:
     def set_aside(self, tablet_id: str, stored: Stored) -> str:
         """Keep a copy of a closed replica's files, and return its directory."""
         return salvage(self._roots, self._blocks, tablet_id, stored.superblock, self._disk)
+
+    def discard_copy(self, copy: str) -> None:
+        with contextlib.suppress(OSError):      # The doctor reports what is left.
+            remove_tree(copy, self._disk)
 
     def copies_set_aside(self) -> list[str]:
         """Return the directories of all such copies on the disks that can be read."""

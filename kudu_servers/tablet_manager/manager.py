@@ -24,12 +24,15 @@ from consensus.transport.codes import AppStatus, CopyDenial, TabletError, Tablet
 from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions
 from kudu_servers.tablet_manager.backoff import is_transient
+from kudu_servers.tablet_manager.eviction import EvictedLog, Verdict
 from kudu_servers.tablet_manager.files import Stored, check_tablet_id
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_manager.quiescing import quiesce_replicas
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
+from kudu_servers.tablet_manager.vote_floor import reachable_floor
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReplicaNewer, ReplicaPresent, TabletFailed
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
@@ -63,7 +66,7 @@ class TabletManager:
         self._deleted: set[str] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._creating = asyncio.Semaphore(CREATIONS_MAX)
-        self._retries: dict[str, asyncio.Task[None]] = {}       # pending retries, by tablet id
+        self._retries: dict[str, asyncio.Task[None]] = {}       # pending retries and waits for a refill, by tablet id
         self._retrying = asyncio.Semaphore(opens_max)
         self._quiescing: asyncio.Task[None] | None = None
         self._is_closing = False
@@ -185,6 +188,25 @@ class TabletManager:
             del self._retries[tablet_id]
             await self.reopen(tablet_id)
 
+    async def _await_refill(self, replica: ManagedReplica, tablet: ReplicatedTablet) -> None:
+        """Watch a replica that has lost operations, and reopen it with a lower vote floor if no voter has them."""
+        host, loss = self.host, tablet.store.unsynced_loss
+        floor = await reachable_floor(host.shared, tablet)
+        del self._retries[replica.tablet_id]
+
+        async def steps(floor: OpId) -> None:
+            await replica.stop()
+            await host.in_executor(host.files.lower_vote_floor, replica.tablet_id, floor)
+            await replica.reload()
+            await replica.open()
+
+        if floor is not None and not tablet.has_ended:
+            _log.warning("%s: no running voter has the operations after %s, up to %s; going on without them", replica,
+                         floor, tablet.member.raft.state.vote_floor)
+            self._begin(replica, "opening tablet", steps(floor))
+        elif loss.copy is not None and tablet.member.raft.state.terms.holds(loss.end):
+            self._keep(start_task(host.in_executor(host.files.discard_copy, loss.copy)))
+
     def _cancel_retry(self, tablet_id: str) -> None:
         if (retry := self._retries.pop(tablet_id, None)) is not None:
             retry.cancel()
@@ -238,6 +260,9 @@ class TabletManager:
             self._copies.pop(replica.tablet_id, None)
             if not replica.stored.is_replica:
                 del self.replicas[replica.tablet_id]
+            elif (tablet := replica.tablet) is not None:
+                if tablet.member.raft.state.lacks_acknowledged and not self._is_closing:
+                    self._retries[replica.tablet_id] = start_task(self._await_refill(replica, tablet))
             else:
                 self._retry_later(replica, failure or replica.failure)
             self.host.on_change(replica.tablet_id)
@@ -248,9 +273,10 @@ class TabletManager:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE, "the server is stopping")
 
     async def _empty(self, replica: ManagedReplica, state: str, check: Callable[[], None], *,
-                     frees_space: bool = False) -> None:
+                     frees_space: bool = False, is_evicted: bool = False) -> None:
         """Stop the replica and remove its data, unless `check` raises (M3)."""
         was_running = replica.tablet is not None
+        log = await EvictedLog.of(replica.tablet) if is_evicted and replica.tablet is not None else None
         await replica.stop()
         await replica.reload()
         replica.stored.require_read()       # The check needs the metadata.
@@ -259,6 +285,9 @@ class TabletManager:
         except (TabletRefusal, ReplicaPresent):
             await (replica.open() if was_running else replica.vote())
             raise
+        if is_evicted and was_running and not replica.may_have_only_copy:
+            verdict = Verdict.UNKNOWN if log is None else await log.compare(self.host.shared.endpoint.peers)
+            replica.may_have_only_copy, replica.is_unaccounted = verdict is Verdict.DIVERGED, verdict is Verdict.UNKNOWN
         await replica.remove(state, frees_space=frees_space)
         await replica.become_tombstone("Tombstoned")
 
@@ -322,7 +351,8 @@ class TabletManager:
 
         async def steps() -> None:
             name = str(replica)
-            await self._empty(replica, state, check, frees_space=True)
+            await self._empty(replica, state, check, frees_space=True,
+                              is_evicted=state == TOMBSTONED and config_index_max is not None)
             if state == DELETED:
                 self._deleted.add(tablet_id)
             _log.info("the replica of %s was %s: %.200r", name, "deleted" if state == DELETED else "tombstoned", reason)

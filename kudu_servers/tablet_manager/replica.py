@@ -112,6 +112,7 @@ class ManagedReplica:
         self.backoff, self.copy_backoff = Backoff(), Backoff()
         self.awaits_copy = False        # L3
         self.may_have_only_copy = False     # L4
+        self.is_unaccounted = False         # It was evicted, and no peer has confirmed that it has its operations.
         self._host, self._on_failure = host, on_failure
         self._closed_at: OpId | None = None
         self._closing: asyncio.Task[None] | None = None
@@ -292,26 +293,28 @@ class ManagedReplica:
         try:
             await self._host.in_executor(partial(self._host.files.remove, self.tablet_id, state, self.last,
                                            frees_space=frees_space))
-            self.sizes, self.may_have_only_copy = (0, 0), False
+            self.sizes, self.may_have_only_copy, self.is_unaccounted = (0, 0), False, False
             _log.info("%s: its data was successfully deleted", self)
         finally:
             await self.reload()
 
     async def _set_aside(self, *, is_optional: bool) -> None:
-        """L4. It is optional for a tablet that is dropped, since that must work on a full disk."""
+        """L4. It is optional for a dropped tablet and a mere doubt, since removals must work on a full disk."""
         host, stored = self._host, self.stored
         if not stored.is_replica or stored.data_state not in (READY, None):
             return
-        if self.may_have_only_copy or stored.error or await host.in_executor(host.files.has_diverged, self.tablet_id):
+        is_needed = self.may_have_only_copy or stored.error \
+            or await host.in_executor(host.files.has_diverged, self.tablet_id)
+        if is_needed or self.is_unaccounted:
             try:
                 copy = await host.in_executor(host.files.set_aside, self.tablet_id, stored)
             except NoSpace:
-                if not is_optional:
+                if is_needed and not is_optional:
                     raise
                 _log.warning("%s: there is no space to set the files of its replica aside", self)
             else:
-                _log.warning("%s: the replica is corrupt or has diverged, so its files were set aside in %s", self,
-                             copy)
+                _log.warning("%s: the replica may have the only copy of some rows, so its files were set aside in %s",
+                             self, copy)
 
     async def become_tombstone(self, text: str) -> None:
         """Enter the state of a replica without data, which votes and waits for a tablet copy."""

@@ -15,8 +15,9 @@ import errno
 import weakref
 from typing import Final
 
+from consensus.transport.peers import Peers
 from consensus.transport.wire import parse
-from kudu_servers.base.health import SERVICE, HealthService
+from kudu_servers.base.health import CHECK_HEALTH, call_peer
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.background.tasks import start_task
@@ -25,12 +26,10 @@ from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import CorruptionError, KuduStorageError, RpcError
 from kudu_storage.local_replica.replicated.losses import LOSSES
 from kudu_storage.protos import pb
-from kudu_storage.rpc.core.framing import Method
 from kudu_storage.scrub.store_scrub import Scrubber, start_scrub
 from kudu_storage.scrub.tablets import tablet_listing
 from kudu_storage.wal.scrub_options import ScrubOptions
 
-_CHECK_HEALTH: Final = Method(SERVICE, "CheckHealth")
 _TIMEOUT_S: Final = 3.0
 _FIRST_DELAY_S: Final = 1.0
 _DELAY_MAX_S: Final = 30.0
@@ -39,8 +38,8 @@ _DELAY_MAX_S: Final = 30.0
 class ServerScrub:
     """Raises OutOfMemory if its thread cannot be started."""
 
-    def __init__(self, options: ScrubOptions, health: HealthService) -> None:
-        self._options, self._health = options, health
+    def __init__(self, options: ScrubOptions, peers: Peers) -> None:
+        self._options, self._peers = options, peers
         self._loop = asyncio.get_running_loop()
         self._failing: dict[ReplicatedTablet, asyncio.Task[None]] = {}
         self._scrubber = Scrubber(options.bytes_per_s)
@@ -84,7 +83,7 @@ class ServerScrub:
         """Return the commit index of a peer's replica, or -1 unless it says that it is running and intact."""
         request = pb.CheckHealthRequestPB(tablet_id=tablet_id, dest_uuid=uuid).SerializeToString()
         try:
-            reply = await self._health.call_peer(uuid, _CHECK_HEALTH, request, _TIMEOUT_S)
+            reply = await call_peer(self._peers, uuid, CHECK_HEALTH, request, _TIMEOUT_S)
             return int(parse(pb.CheckHealthResponsePB, reply.message).intact_commit_index)
         except RpcError:
             return -1

@@ -41,6 +41,8 @@ def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
     except BaseException:
         store.close()
         raise
+    if len(metadata.config.voters) > 1:     # A full disk has not recorded it.
+        recovered = replace(recovered, former_end=max(recovered.former_end, store.unsynced_loss.end))
     shared.clock.observe(max(store.scan.timestamp, store.rows.applied_timestamp))
     return OpenedTablet(store, metadata, replace(recovered, floor=shared.clock.resume()))
 

@@ -10,9 +10,8 @@ S3  A copy takes at most half of the space that its disk has above the reserve.
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -28,42 +27,53 @@ from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS
 from kudu_storage.fs.files.presence import is_file
 from kudu_storage.fs.files.space import disk_space
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.fs.set_aside import copies_set_aside, new_copy, remove_surplus_copies
+from kudu_storage.fs.set_aside import TAIL_SUFFIX, copies_set_aside, copy_file, new_copy, remove_surplus_copies
 from kudu_storage.fs.superblock import write_superblock
 from kudu_storage.local_replica.copy.rules import final_superblock
 from kudu_storage.protos import pb
 
-_PAGE_BYTES: Final = 4096
 _FIRST_MISSING_ID: Final = 1 << 62      # No block of a copy has such an id.
 
 
 def salvage(roots: ServerRoots, blocks: BlockManager, tablet_id: str, superblock: pb.TabletSuperBlockPB | None,
             disk: Disk) -> str:
     """Return the directory of the copy. `superblock` is None if it is unreadable. Raises NoSpace or OSError."""
-    files, instance = roots.tablet(tablet_id), server_instance(roots)
+    files = roots.tablet(tablet_id)
     sources = {Path(WALS, tablet_id, path.name): path
                for path in (sorted(files.log_dir.iterdir()) if files.log_dir else ()) if is_file(path)}
     for kind, path in (TABLET_META, files.superblock_path), (CONSENSUS_META, files.cmeta_path):
         if path is not None:
             sources[Path(kind, tablet_id)] = path
-    lengths = blocks.live_blocks()
+    return _copy(roots, blocks, tablet_id, sources, superblock, disk)
+
+
+def salvage_tail(roots: ServerRoots, blocks: BlockManager, tablet_id: str, segments: Iterable[Path], disk: Disk) -> str:
+    """Like salvage(), for segments that are about to be truncated. Such copies never displace that of a replica."""
+    sources = {Path(WALS, tablet_id, segment.name): segment for segment in segments}
+    return _copy(roots, blocks, tablet_id + TAIL_SUFFIX, sources, None, disk)
+
+
+def _copy(roots: ServerRoots, blocks: BlockManager, name: str, sources: dict[Path, Path],
+          superblock: pb.TabletSuperBlockPB | None, disk: Disk) -> str:
+    instance, tablet_id = server_instance(roots), name.removesuffix(TAIL_SUFFIX)
     size_bytes = sum(path.stat().st_blocks * 512 for path in sources.values())
     if superblock is not None:
+        lengths = blocks.live_blocks()
         size_bytes += sum(lengths.get(reference.block_id, 0) for reference in live_references(superblock))
-    root = _root_with_space(blocks, tablet_id, size_bytes)
-    with new_copy(root, tablet_id, disk) as copy:
+    root = _root_with_space(blocks, name, size_bytes)
+    with new_copy(root, name, disk) as copy:
         format_file_system(server_roots(copy), uuid=instance.uuid, key=instance.key, disk=disk)
-        if files.log_dir is not None:
+        if any(target.is_relative_to(WALS) for target in sources):
             disk.make_dir(os.path.join(copy, WALS, tablet_id))
-        for name, path in sources.items():
-            _copy_file(path, os.path.join(copy, name), disk)
-        for directory in sorted({Path(WALS), *(name.parent for name in sources)}):
+        for target, path in sources.items():
+            copy_file(path, os.path.join(copy, target), disk)
+        for directory in sorted({Path(WALS), *(target.parent for target in sources)}):
             disk.sync_dir(os.path.join(copy, directory))
         if superblock is not None:
             write_superblock(Path(copy, TABLET_META, tablet_id), _copy_blocks(blocks, superblock, copy, disk),
                              disk=disk)
-    remove_surplus_copies(root, tablet_id, disk)
-    return copies_set_aside(root, tablet_id)[-1]
+    remove_surplus_copies(root, name, disk)
+    return copies_set_aside(root, name)[-1]
 
 
 def _root_with_space(blocks: BlockManager, tablet_id: str, size_bytes: int) -> str:
@@ -81,32 +91,6 @@ def _root_with_space(blocks: BlockManager, tablet_id: str, size_bytes: int) -> s
                       advice="free some space, or stop the server and discard the replica with `kudu-storage "
                              "local_replica delete`")
     return root
-
-
-def _copy_file(source: Path, target: str, disk: Disk) -> None:
-    with source.open("rb", buffering=0) as file:
-        size_bytes = os.fstat(file.fileno()).st_size
-        fd = disk.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-        try:
-            for offset in range(0, size_bytes, MIB):
-                if data := _read(file.fileno(), offset, MIB).rstrip(b"\0"):     # Preallocated space becomes a hole.
-                    disk.write(fd, data, offset, target)
-            disk.truncate(fd, size_bytes)
-            disk.sync(fd, target)
-        finally:
-            disk.close(fd)
-
-
-def _read(fd: int, offset: int, size_bytes: int) -> bytes:
-    """Return zeros in place of unreadable pages (S2)."""
-    try:
-        return os.pread(fd, size_bytes, offset)
-    except OSError as error:
-        if error.errno != errno.EIO:
-            raise
-    if size_bytes == _PAGE_BYTES:
-        return bytes(_PAGE_BYTES)
-    return b"".join(_read(fd, at, _PAGE_BYTES) for at in range(offset, offset + size_bytes, _PAGE_BYTES))
 
 
 def _copy_blocks(blocks: BlockManager, superblock: pb.TabletSuperBlockPB, copy: str,

@@ -1,16 +1,27 @@
 """Recognizes that a replica has lost data, which its peers must then supply. Does blocking I/O."""
 from __future__ import annotations
 
+import contextlib
+import logging
 import os
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
-from kudu_storage.errors import CorruptionError, KuduStorageError, MissingSegment, NoSuchBlock, NotFound
-from kudu_storage.fs.files.layout import segment_sequence
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.errors import CorruptionError, KuduStorageError, MissingSegment, NoSpace, NoSuchBlock, NotFound
+from kudu_storage.former_names import logger_name
+from kudu_storage.fs.blocks import BlockManager
+from kudu_storage.fs.files.layout import WALS, segment_sequence
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.local_replica.copy.salvage import salvage_tail
 from kudu_storage.protos import pb
+from kudu_storage.wal.fill.acknowledged import highest_named, record_former_end
 from kudu_storage.wal.log_inspection import surveyed
 from kudu_storage.wal.manifest import read_log_manifest
 
+_log = logging.getLogger(logger_name(__name__))
 LOSSES: Final = (CorruptionError, NotFound, NoSuchBlock)
 _REPLACE: Final = ("leave the files as they are, since the replica can be copied from its peers; `kudu-storage cluster "
                    "doctor` says what to do if that does not happen by itself")
@@ -39,15 +50,40 @@ class Adviser:
             error.detail, error.advice = error.detail.partition("; try: ")[0], _REPLACE
 
 
-def require_unsynced_entries(directory: str) -> None:
-    """Raise CorruptionError if a log shows that it has lost entries which it had not synced.
+@dataclass(frozen=True, slots=True)
+class UnsyncedLoss:
+    """`end` is the last operation that the log has had, and `copy` the directory with those that followed a hole."""
 
-    Recovery would take them for a torn tail. But without fsync they were acknowledged.
+    end: OpId = MINIMUM_OPID
+    copy: str | None = None
+
+
+def record_unsynced_loss(roots: ServerRoots, blocks: BlockManager, tablet_id: str, disk: Disk) -> UnsyncedLoss:
+    """Keep the evidence of operations that recovery is about to drop as a torn tail. Raises OSError.
+
+    Without fsync they were acknowledged, so the replica votes by them (R17). It must open on a full disk too.
     """
+    directory = str(roots.wal_root / WALS / tablet_id)
     manifest = read_log_manifest(directory)
     if manifest is not None and manifest.closed is not None and manifest.acknowledged == manifest.synced:
-        return
-    with surveyed(directory, None) as found:
-        if any(one.is_lossy for one in found.unclosed) or found.survey.lost_since_closing(found.end.op_index):
-            raise CorruptionError(f"the log has lost entries after index {found.end.op_index}, which it had "
-                                  "acknowledged without a sync", path=directory, segment=found.end.sequence)
+        return UnsyncedLoss()
+    try:
+        with surveyed(directory, None) as found:
+            # A segment whose first entry is lost counts as empty.
+            torn = [one.segment.path for one in found.unclosed if one.is_lossy] + [one.path for one in found.empty]
+            last, _ = found.last_operation()
+            is_suspect = torn or found.survey.lost_since_closing(last.index)
+    except CorruptionError:     # Opening the log reports it.
+        return UnsyncedLoss()
+    if not is_suspect or (end := highest_named(directory)) <= last:
+        return UnsyncedLoss()
+    with contextlib.suppress(NoSpace):
+        record_former_end(directory, end, disk)
+    try:
+        copy = salvage_tail(roots, blocks, tablet_id, map(Path, torn), disk) if torn else None
+    except OSError as error:
+        copy = None
+        _log.warning("tablet %s: cannot set the tail of its log aside: %s", tablet_id, getattr(error, "detail", error))
+    _log.warning("tablet %s: the log has lost unsynced operations, and ends with %s instead of %s%s", tablet_id, last,
+                 end, f"; its tail was set aside in {copy}" if copy else "")
+    return UnsyncedLoss(end, copy)

@@ -24,7 +24,7 @@ from kudu_storage.local_replica.copy.held_files import FileHolder, HeldFiles
 from kudu_storage.local_replica.lifecycle.open_checks import check_group, check_superblock
 from kudu_storage.local_replica.replicated.log_applier import LogApplier
 from kudu_storage.local_replica.replicated.log_retention import KeptLog
-from kudu_storage.local_replica.replicated.losses import Adviser, has_peers, require_unsynced_entries
+from kudu_storage.local_replica.replicated.losses import Adviser, UnsyncedLoss, has_peers, record_unsynced_loss
 from kudu_storage.local_replica.replicated.lost_tail import LostTail
 from kudu_storage.local_replica.replicated.recovery import prepare_log_directory, recover_replica
 from kudu_storage.local_replica.replicated.results_file import results_bytes
@@ -64,8 +64,8 @@ class ReplicaStore:
             check_group(superblock, tenant.directories, roots)
             prepare_log_directory(files, superblock, consensus, self.disk)
             self.advise = Adviser(has_peers(consensus.message))
-            if self.advise.has_peers and log_options.get("durability") == "os":
-                require_unsynced_entries(str(files.wal_dir))
+            self.unsynced_loss = record_unsynced_loss(roots, tenant.blocks, tablet_id, self.disk) \
+                if log_options.get("durability") == "os" else UnsyncedLoss()
             self.log = Log.open(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
                                 schema_version=superblock.schema_version, disk=self.disk, queue_size=_QUEUE_BYTES,
                                 **log_options)

@@ -13,7 +13,7 @@ from support.waiting import wait_until
 from kudu_storage import Tablet
 from kudu_storage.errors import KuduStorageError
 from sim.cluster.local_cluster import SimulatedCluster
-from sim.cluster.scripted.test_repair import keys_of, new_table, wait_for_rows, wait_healthy, write
+from sim.cluster.scripted.test_repair import dumped, keys_of, new_table, wait_for_rows, wait_healthy, write
 from sim.cluster.scripted.test_scrub import doctor
 
 SYNCED = {"log_force_fsync_all": True}
@@ -37,9 +37,9 @@ def write_singly(client, keys):
         table.upsert((key, random.Random(key).randbytes(700).hex()))
 
 
-def spoil(server, tablet, how="zeros", pick=max):
+def spoil(server, tablet, how="zeros", pick=max, share=0.5):
     path = pick((server.folder / "wals" / tablet).glob("wal-*"))
-    middle = len(path.read_bytes().rstrip(b"\0")) // 1024 * 512
+    middle = int(share * len(path.read_bytes().rstrip(b"\0"))) // 512 * 512
     if how == "removed":
         path.unlink()
     elif how == "cut":
@@ -166,3 +166,45 @@ def test_only_the_oldest_and_the_newest_corrupt_replica_are_kept_and_no_intact_o
         wait_for_rows([server], tablet, count)
     succeeds("remote_replica", "delete", server.address, tablet, "a test")
     assert [copy.name for copy in copies(server, tablet)] == ["1", "3"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(5, flags={"follower_unavailable_considered_failed_sec": 10})],
+                         ids=["five tablet servers"])
+@pytest.mark.parametrize("extra_count", [0, 1, 3])
+def test_a_replica_that_was_evicted_while_it_was_down_is_kept_if_it_has_other_rows(cluster, client, extra_count):
+    (tablet,) = new_table(cluster)
+    time.sleep(2)
+    *lost, survivor = (server for server in by_role(cluster) if dumped(server, tablet))
+    cluster.kill(survivor)
+    write_singly(client, range(20, 20 + extra_count))       # The last one is still pending on the follower.
+    cluster.kill(*lost)
+    cluster.restart(survivor, wait=False)
+    wait_until(lambda: not run_ours("remote_replica", "unsafe_change_config", survivor.address, tablet,
+                                    survivor.uuid).returncode)
+    write_singly(client, range(100, 110))
+    time.sleep(90)
+    for server in lost:
+        cluster.restart(server, wait=False)
+        wait_until(lambda server=server: "was tombstoned" in server.log())
+        assert len(copies(server, tablet)) == bool(extra_count)
+        for copy in copies(server, tablet):
+            assert f"{20 + extra_count} rows" in succeeds("replay", str(copy), "--include-pending")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags={"follower_unavailable_considered_failed_sec": 10})],
+                         ids=["four tablet servers"])
+def test_an_evicted_leader_whose_last_write_was_aborted_leaves_no_copy(cluster, client):
+    (tablet,) = new_table(cluster)
+    leader, *others = by_role(cluster)
+    cluster.kill(*others)
+    with pytest.raises(KuduStorageError):
+        client.table("t").upsert((20, ""), timeout=1)
+    cluster.kill(leader)
+    cluster.restart(*others, wait=False)
+    wait_for_rows(others, tablet)
+    time.sleep(5)
+    cluster.restart(leader, wait=False)
+    wait_until(lambda: "was tombstoned" in leader.log())
+    assert not copies(leader, tablet)
