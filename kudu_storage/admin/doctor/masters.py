@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from kudu_storage.admin.advice import Command, Step, listed
-from kudu_storage.admin.doctor.findings import Evidence, Finding
+from kudu_storage.admin.doctor.findings import REPAIR_LOGS, Evidence, Finding
 from kudu_storage.admin.health import SurveyedServer
 from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.client.cluster.addresses import Address
@@ -25,6 +25,7 @@ def master_findings(evidence: Evidence) -> Iterator[Finding]:
     elif not up:
         yield Finding(f"No master responds at {evidence.masters}: {down[0].trouble}.", [
             Step("Check the addresses, and start the masters again with their directories. That loses nothing."),
+            REPAIR_LOGS,
             Step("If all their directories are lost for good, run `kudu-storage master unsafe_rebuild --fs_wal_dir=DIR "
                  "TSERVER...` with all tablet servers. Tables then lose their owners, comments and settings.")])
     elif len(unnamed) > len(down):
@@ -79,7 +80,7 @@ def _disagreement(evidence: Evidence, masters: Sequence[SurveyedServer], voters:
 
 
 def _lost_majority(evidence: Evidence, down: Sequence[SurveyedServer], survivors: Sequence[SurveyedServer]) -> Finding:
-    steps = [Step("Start those masters again with their directories. That loses nothing.")]
+    steps = [Step("Start those masters again with their directories. That loses nothing."), REPAIR_LOGS]
     uuid = evidence.longest_log(CATALOG, [master.uuid for master in survivors])
     best = next((master for master in survivors if master.uuid == uuid), None)
     if best is not None and (directories := evidence.master_directories.get(best.uuid)):

@@ -56,9 +56,23 @@ def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthRes
         yield Finding(f"{name} has a data directory that has failed: {health.directory_failures[0].rstrip('.')}.", [
             Step("Once all tablets are healthy, replace the disk or take it out of --fs_data_dirs, and restart the "
                  "server.")], is_warning=True)
-    if health.set_aside:
-        yield Finding(f"{name} has set aside the files of replicas that were corrupt or had diverged, and that may "
-                      f"have the only copy of some rows: {listed(health.set_aside)}.", [
+    if unfilled := set(health.unfilled_tablet_ids):
+        yield Finding(f"{name} has replicas that have lost acknowledged operations, and wait for a voter that may "
+                      "have them.", [
+            Step("Get all their voters to run. The one with the longest log then leads."),
+            Step("Without --log_force_fsync_all, a majority goes on by itself once the others have been silent for "
+                 f"{evidence.failed_after_s} s."),
+            Step("If the others are lost for good, run `kudu-storage remote_replica unsafe_change_config` on the "
+                 "survivor with the longest log. Writes that it lacks are lost.")],
+            [tablet for tablet in tablets if tablet.id in unfilled])
+    if tails := [copy for copy in health.set_aside if copy.rpartition("/")[0].endswith(".tail")]:
+        yield Finding(f"{name} has set aside unsynced WAL entries that followed a hole, as after a power loss, and "
+                      f"that their tablets may lack: {listed(tails)}.", [
+            Step("Check that the last writes before that restart are there, and delete the directories.")],
+            is_warning=True)
+    if copies := [copy for copy in health.set_aside if copy not in tails]:
+        yield Finding(f"{name} has set aside the files of replicas that were corrupt or were evicted, and that may "
+                      f"have the only copy of some rows: {listed(copies)}.", [
             Step("On that machine, read each directory with `replay --include-pending --out`, and write the rows "
                  "that their table lacks again."),
             Step("Then delete the directory. The server does not use it.")], is_warning=True)

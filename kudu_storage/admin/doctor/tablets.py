@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 
 from kudu_storage.admin.advice import Command, Step, listed
-from kudu_storage.admin.doctor.findings import Evidence, Finding, tables_named
+from kudu_storage.admin.doctor.findings import REPAIR_LOGS, Evidence, Finding, tables_named
 from kudu_storage.admin.health import ReplicaReport, ServerHealth, TabletHealth, TabletReport
 from kudu_storage.common.majority import is_majority
 from kudu_storage.common.report_text import counted
@@ -177,7 +177,7 @@ class _Doctor:
 
     # -- tablets without a majority ------------------------------------------------------------------------------------
     def _recovery(self, uuids: _Uuids, tablets: _Tablets) -> Iterator[Step]:
-        """The steps that lose nothing: getting the lost replicas back as they were, and saving rows."""
+        """The steps that lose least: getting the lost replicas back, and saving rows."""
         if down := [uuid for uuid in uuids if uuid not in self._live]:
             yield Step(f"Bring back {self._named(down)}. That loses nothing, so try it first.")
         for uuid in self._live.intersection(uuids):
@@ -189,6 +189,8 @@ class _Doctor:
                 yield Step(f"The replicas on {self._named([uuid])} were deleted. If it runs with the wrong "
                            "directories, restart it with the right ones, which loses nothing. Tombstones still vote, "
                            "so a survivor may also be elected within seconds, and copy the tablet back.")
+        if any(_voters(tablet, _Condition.FAILED) for tablet in tablets):
+            yield REPAIR_LOGS
         if dumps := [Command("remote_replica dump", [str(replica.address), tablet.id]) for tablet in tablets
                      for replica in tablet.replicas if replica.is_running and not replica.is_voter]:
             yield Step("A non-voter cannot take over, but may have rows that no running voter has. Save them:", dumps)
