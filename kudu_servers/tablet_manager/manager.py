@@ -351,8 +351,9 @@ class TabletManager:
 
         async def steps() -> None:
             name = str(replica)
-            await self._empty(replica, state, check, frees_space=True,
-                              is_evicted=state == TOMBSTONED and config_index_max is not None)
+            # One that has committed the master's config has the same history as its peers.
+            is_behind = config_index_max is not None and replica.config_index < config_index_max
+            await self._empty(replica, state, check, frees_space=True, is_evicted=is_behind and state == TOMBSTONED)
             if state == DELETED:
                 self._deleted.add(tablet_id)
             _log.info("the replica of %s was %s: %.200r", name, "deleted" if state == DELETED else "tombstoned", reason)
