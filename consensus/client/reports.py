@@ -117,7 +117,11 @@ def _leads(view: View) -> bool:
 
 
 def _is_foreign(view: View | Exception, newest: View | None) -> bool:
-    return isinstance(view, dict) and newest is not None and len({view["group_id"], newest["group_id"]} - {0}) > 1
+    """A recovery keeps the group id, so a second leader with other members is another group too."""
+    if not isinstance(view, dict) or newest is None:
+        return False
+    are_peers = view["name"] in newest["members"] and newest["name"] in view["members"]
+    return len({view["group_id"], newest["group_id"]} - {0}) > 1 or (_leads(view) and not are_peers)
 
 
 def _problem_of(name: str, views: Views, newest: View | None, is_joining: bool) -> str | None:

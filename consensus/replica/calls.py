@@ -455,7 +455,7 @@ class ReplicaCalls(ReplicaBase):
             if isinstance(after := config_after(state, changes, cas), Refusal):
                 if after is not Refusal.CHANGE_PENDING or self._loop.time() > until_s:      # as during a promotion
                     return after
-            elif why := why_no_quorum(after.voters, self.name, peers, index, since_us):
+            elif why := why_no_quorum(after.voters, self.name, peers, index, since_us, self._comparison.peers_behind()):
                 if self._loop.time() > until_s or peers.keys().isdisjoint(after.voters):
                     raise RequestDenied(f"the voters {', '.join(after.voters)} would have no majority, because {why}",
                                         reason="NO_QUORUM", advice="repair or remove that member first")

@@ -88,15 +88,16 @@ def why_redundant(changes: tuple[Change, ...], config: Config) -> str:
 
 
 def why_no_quorum(voters: tuple[str, ...], leader: str, peers: Mapping[str, Progress], index: int,
-                  since_us: int) -> str:
-    """Return why these voters could not serve, or "" if a majority has logged `index` and is not stalled.
+                  since_us: int, behind: set[str]) -> str:
+    """Return why these voters could not serve, or "" if a majority has logged `index` and keeps applying.
 
     The leader has appended that operation at `since_us`. A voter that is not among its `peers` has shown nothing.
     """
     causes = [f"there is no response from {name}" if peer.contact_us <= since_us
               else f"{name} has not logged operation {index}" if peer.match_index < index
-              else f"the state machine of {name} is stalled"
-              for name, peer in peers.items() if name in voters and (peer.match_index < index or peer.quiescing)]
+              else f"the state machine of {name} is {'stalled' if peer.quiescing else 'far behind'}"
+              for name, peer in peers.items()
+              if name in voters and (peer.match_index < index or peer.quiescing or name in behind)]
     causes += [f"{name} is new" for name in voters if name != leader and name not in peers]
     return "" if len(voters) - len(causes) >= majority_size(len(voters)) else " and ".join(causes)
 

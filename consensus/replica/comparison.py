@@ -34,7 +34,17 @@ from consensus.member.member import Member
 from consensus.raft.quorum import majority_size
 from consensus.replica import outcome_file
 from consensus.replica.outcome_file import ERRORS_STORED_MAX, MALFORMED, Stored, read_stored, write_stored
-from consensus.replica.outcomes import SUCCESS, UNKNOWN, Outcomes, differ, may_differ, outcome_text, resolve, verdict_of
+from consensus.replica.outcomes import (
+    SUCCESS,
+    SUSPECT,
+    UNKNOWN,
+    Outcomes,
+    differ,
+    may_differ,
+    outcome_text,
+    resolve,
+    verdict_of,
+)
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.versions import Uses, Versions, uses_from_plain
@@ -50,6 +60,7 @@ _OLD_RELEASE_RETRY_S: Final = 10.0
 _LEARNER_ATTEMPTS: Final = 8        # A learner that keeps up is at most this many election timeouts behind.
 _FOR_EVER: Final = 1 << 62
 _RESTORE: Final = "delete this member's directory and its state machine's files, and start it again"
+_FIRST_STATE: Final = "to begin with an existing state that has snapshots, start its member alone and add the others"
 Ask = Callable[[str, bytes, float], Awaitable[bytes]]       # (peer, request, timeout); raises RpcError
 
 
@@ -66,6 +77,7 @@ class _Peer:
     outcomes: Outcomes | None = None
     is_asked: bool = False          # A task asks it.
     is_late: bool = False           # Its last response lacked what was asked for, or did not come.
+    is_behind: bool = False         # It did not apply all that was asked for within an election timeout.
     has_called: bool = False        # since it was last asked
     has_responded: bool = False
     is_examined: bool = False       # A task finds out whether it may be promoted.
@@ -119,7 +131,8 @@ class Comparison:
         if error := versions.obsolescence():
             raise error
         self.rolled_back = self._earlier.part(state_index + 1, _FOR_EVER).rolled_back() if self._is_on_disk else {}
-        record = carried if stored.outcomes.last < snapshot_index else stored       # outcome_file.F1
+        is_beyond = stored.outcomes.first - 1 > state_index == snapshot_index
+        record = carried if is_beyond or stored.outcomes.last < snapshot_index else stored      # outcome_file.F1
         self._applier, self._own = None, record.outcomes_until(snapshot_index, state_index)
         self.agreed_index = max(min(record.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
@@ -209,7 +222,7 @@ class Comparison:
         self.versions.use(version, index, self._member.raft.state.configs.active.voters, is_replayed=is_replayed)
         if not is_replayed and index <= self.versions.uses[version].op_index:
             self._doubt(index)
-        return True
+        return self.versions.is_settled(version)
 
     def record(self, index: int, outcome: str) -> None:
         if outcome == SUCCESS:
@@ -353,12 +366,14 @@ class Comparison:
                 examines=examines)
         except NoSuchMethod:
             peer.outcomes, peer.agreed_index, peer.matched_index = Outcomes(_FOR_EVER, _FOR_EVER), None, last
+            peer.is_behind = False
             self._learn({}, {}, name)
             return _OLD_RELEASE_RETRY_S
         except (RpcError, *MALFORMED):
             peer.is_late, peer.promotable_index, peer.matched_index = True, 0, 0
             return self._interval_s
         peer.is_late, peer.has_responded = peer.outcomes.last < first <= last, True
+        peer.is_behind = peer.outcomes.last < last and len(peer.outcomes.errors) < _ERRORS_SENT_MAX
         index = self._outcomes().first_difference(peer.outcomes, 0) or 0
         if peer.matched_index >= matched:       # Otherwise it has restarted meanwhile.
             peer.matched_index = index - 1 if index else min(self._own.last, peer.outcomes.last)
@@ -440,7 +455,11 @@ class Comparison:
                 self._host._fail(error)
             self._host._spawn(self._try_to_store())
 
-    # -- learners (C7) -------------------------------------------------------------------------------------------------
+    # -- changes of voters (C7) ----------------------------------------------------------------------------------------
+    def peers_behind(self) -> set[str]:
+        """Return those for which reads and errors would wait, since they have not applied what this member has."""
+        return {name for name, peer in self._peers.items() if peer.is_behind}
+
     def why_not_promotable(self, peer: str) -> str | None:
         """Return why the leader must not make this learner a voter yet, or None. It asks once per heartbeat."""
         if self._member is None:
@@ -504,6 +523,10 @@ class Comparison:
             return min(own.last, known.last) if difference is None else max(difference - 1, index)
 
         voters, outcome, earlier = member.raft.state.configs.active.voters, own.at(index), self._earlier
+        if self._is_summarized(index):
+            if own.last < earlier.first - 1:
+                return 0
+            return earlier.first - 1 if own.summary_before(earlier.first) == earlier.older else self._diverge(index, {})
         if max(earlier.first, 2) <= index <= earlier.last and earlier.at(index) != UNKNOWN:
             return self._diverge(index, {}) if differ(outcome, earlier.at(index)) else end_of_likeness(earlier)
         until = own.last if index > earlier.last else min(own.last, max(earlier.first - 1, index))
@@ -523,20 +546,29 @@ class Comparison:
             until = min(until, *(self._peers[name].agreed_index or 0 for name in finals))
         elif index <= self._opened_index and None in awaited:
             return 0        # That voter may know of an agreement that a crash has made the others forget.
-        votes = resolve(votes)
+        elif awaited and (until := own.part(index, until).last_before_suspect()) < index:
+            return 0        # That voter may have succeeded (outcomes.V3).
+        votes = resolve(cast := votes)
         if (winner := verdict_of(votes.values(), silent_count)) is not None:
             return until if not differ(outcome, winner) else \
-                self._diverge(index, {name: vote for name, vote in votes.items() if not differ(vote, winner)})
+                self._diverge(index, {name: vote for name, vote in votes.items() if not differ(cast[name], winner)})
         if any(differ(outcome, vote) for vote in votes.values()):
             self._doubt(index)
             return 0
         return until if not awaited and len(voters) - silent_count >= majority_size(len(voters)) else 0
 
+    def _is_summarized(self, index: int) -> bool:
+        """Return whether only a summary is left of this agreed outcome, which the replay will reach without waiting."""
+        earlier, replayed = self._earlier, self._applier.commits_until if self._applier and not self._is_on_disk else 0
+        return 1 < index <= earlier.first - 1 <= min(earlier.last, replayed) \
+            and earlier.older[:1] == self._own.summary_before(0)[:1] != (0,)
+
     def _diverge(self, index: int, winners: dict[str, str]) -> int:
         """Stop this member, and return 0. Without `winners` it differs from its own earlier run."""
         self._diverged_index, self.agreed_index = index, index - 1
-        advice = "to start a group from an existing state, start its member alone and add the others" if index == 1 \
-            else f"remove the cause, then {_RESTORE}"
+        own = f"operation {index} {outcome_text(self._own.at(index))}"
+        advice = _FIRST_STATE if index == 1 else \
+            f"remove the cause, then {'start this member again' if SUSPECT in self._own.at(index) else _RESTORE}"
         if winners:
             other = f"{outcome_text(next(iter(winners.values())))} on {' and '.join(winners)}"
             self._earlier, self.versions.uses = self._earlier.part(0, index - 1), self.versions.uses_until(index - 1)
@@ -544,9 +576,10 @@ class Comparison:
                 advice = f"upgrade this member from code version {self.versions.own} to {newest}, and start it again"
         else:
             other = f"{outcome_text(self._earlier.at(index))} when the group agreed on it"
+            if index < self._earlier.first:
+                own, other = f"an operation before {self._earlier.first} has one outcome", "the group agreed on another"
             advice = (f"start this member with the code and the settings that it had then; to accept the new outcome "
                       f"instead, stop all members and delete {self._path} and the same file of the others")
-        self._host._fail(StateDiverged(f"operation {index} {outcome_text(self._own.at(index))} on this member, but "
-                                       f"{other}", index=index, advice=advice))
+        self._host._fail(StateDiverged(f"{own} on this member, but {other}", index=index, advice=advice))
         self._host._spawn(self._try_to_store())
         return 0

@@ -47,6 +47,11 @@ class Stored(NamedTuple):
     first_version: int = 0
     group_id: int = 0       # It tells whose state this is after the loss of the metadata.
 
+    def until(self, index: int) -> Stored:
+        return self._replace(outcomes=self.outcomes.part(0, index), agreed_index=min(self.agreed_index, index),
+                             earlier=self.earlier and self.earlier.part(0, index),
+                             uses={version: use for version, use in self.uses.items() if use.op_index <= index})
+
     def outcomes_until(self, snapshot_index: int, state_index: int) -> Outcomes:
         """Return those that are known of the operations in a state, which may be ahead of its snapshot."""
         last = self.outcomes.last
@@ -55,7 +60,8 @@ class Stored(NamedTuple):
         known = replace(self.outcomes, last=state_index).part(0, state_index)
         if last < state_index:      # F2
             known.add(state_index, UNKNOWN)
-        return replace(known, first=min(known.first, state_index + 1))
+            known.older = 0, 0, 0
+        return known if known.first <= state_index + 1 else Outcomes(state_index + 1, state_index)
 
 
 def pack(versions: Mapping[str, int], outcomes: Outcomes, **extras: Any) -> tuple[dict[str, int], list[Any]]:
@@ -73,13 +79,13 @@ def unpack_versions(packed: Any) -> tuple[dict[str, int], dict[str, Any]]:
 
 def unpack_outcomes(plain: Any, extras: Mapping[str, Any]) -> Outcomes:
     first, last, indexes, names = plain
-    return Outcomes.from_plain([first, last, indexes, extras.get("errors", names)])
+    return Outcomes.from_plain([first, last, indexes, extras.get("errors", names)], extras.get("older", ()))
 
 
 def _encode(stored: Stored) -> bytes:
-    versions, outcomes = pack(stored.versions, stored.outcomes.newest(ERRORS_STORED_MAX), uses=stored.uses,
-                              earlier=stored.earlier and stored.earlier.plain(), first_version=stored.first_version,
-                              group_id=stored.group_id)
+    newest, earlier = stored.outcomes.newest(ERRORS_STORED_MAX), stored.earlier
+    versions, outcomes = pack(stored.versions, newest, older=newest.older, uses=stored.uses, group_id=stored.group_id,
+                              earlier=earlier and [earlier.plain(), earlier.older], first_version=stored.first_version)
     fields = {"outcomes": outcomes, "agreed_index": stored.agreed_index, "is_open": stored.is_open,
               "versions": versions, "diverged_index": stored.diverged_index}
     versions[f"{_CHECKSUM}{crc32c(json.dumps(fields).encode())}"] = 0
@@ -94,7 +100,7 @@ def _decode(data: bytes) -> Stored:
             raise ValueError("the checksum does not match")
     versions, extras = unpack_versions(found.versions)
     return Stored(unpack_outcomes(found.outcomes, extras), int(found.agreed_index), bool(found.is_open), versions,
-                  int(found.diverged_index), Outcomes.from_plain(extras["earlier"]) if extras.get("earlier") else None,
+                  int(found.diverged_index), Outcomes.from_plain(*extras["earlier"]) if extras.get("earlier") else None,
                   uses_from_plain(extras.get("uses", {})), int(extras.get("first_version", 0)),
                   int(extras.get("group_id", 0)))
 

@@ -5,6 +5,7 @@ An outcome is SUCCESS or an `error_outcome()`. Only the errors are listed, so a 
 V1  The voters decide between success and failure, and then between the fingerprints of those errors that have one. The
     most votes win. In a tie a success wins, and then the first fingerprint.
 V2  Nothing is decided that the silent voters could still change.
+V3  An error raised while handling one of the machine loses against any success: disks often fill up together.
 """
 from __future__ import annotations
 
@@ -12,19 +13,22 @@ import hashlib
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
+
+from consensus.replica.apply_errors import is_suspect
 
 SUCCESS: Final = ""
 UNKNOWN: Final = "?"        # A state on disk has stored the operation's index, but may have raised afterwards.
 ROLLED_BACK: Final = "\t-"  # It ends an error after which a state on disk did not have the operation's index.
+SUSPECT: Final = "\t!"      # It follows the fingerprint of an error of V3.
 _STATE_HASH: Final = "#"
 
 
 def error_outcome(error: BaseException, fingerprint: object) -> str:
     """The class is only for messages and for release 0.5.0. The fingerprint is hashed, since it may have user data."""
     digest = "" if fingerprint is None else hashlib.sha256(ascii(fingerprint).encode()).hexdigest()[:12]
-    return f"{type(error).__name__}\t{digest}"
+    return f"{type(error).__name__}\t{digest}{SUSPECT if is_suspect(error) else ''}"
 
 
 def name_of(outcome: str) -> str:
@@ -52,21 +56,25 @@ def differ(one: str, other: str) -> bool:
 
 @dataclass(slots=True)
 class Outcomes:
-    """The outcomes of the operations from `first` to `last`. `errors[n]` is that of operation `indexes[n]`."""
+    """The outcomes of the operations from `first` to `last`. `errors[n]` is that of operation `indexes[n]`.
+
+    `older` is what `newest()` keeps of earlier ones: where they began, or 0, and the count and the sum of `indexes`.
+    """
 
     first: int
     last: int
     indexes: list[int] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
+    older: tuple[int, ...] = field(default=(), compare=False)
 
     @classmethod
-    def from_plain(cls, plain: Any) -> Outcomes:
+    def from_plain(cls, plain: Any, older: Any = ()) -> Outcomes:
         """The reverse of `plain()`. Raises ValueError or TypeError."""
         first, last, indexes, errors = plain
-        if not {*map(type, [first, last, *indexes])} <= {int} or not {*map(type, errors)} <= {str} \
-                or len(indexes) != len(errors):
+        if not {*map(type, [first, last, *indexes, *older])} <= {int} or not {*map(type, errors)} <= {str} \
+                or len(indexes) != len(errors) or len(older) not in (0, 3):
             raise ValueError("the list of outcomes is malformed")
-        return cls(first, last, list(indexes), list(errors))
+        return cls(first, last, list(indexes), list(errors), tuple(older))
 
     def plain(self) -> list[Any]:
         return [self.first, self.last, self.indexes, self.errors]
@@ -87,10 +95,17 @@ class Outcomes:
         if errors_max is not None and end - begin > errors_max:
             end = begin + errors_max
             last = self.indexes[end] - 1
-        return Outcomes(first, last, self.indexes[begin:end], self.errors[begin:end])
+        return Outcomes(first, last, self.indexes[begin:end], self.errors[begin:end],
+                        self.older if first == self.first else ())
 
     def newest(self, errors_max: int) -> Outcomes:
-        return self.part(self.indexes[-errors_max - 1] + 1 if len(self.indexes) > errors_max else 0, self.last)
+        first = self.indexes[-errors_max - 1] + 1 if len(self.indexes) > errors_max else self.first
+        return replace(self.part(first, self.last), older=self.summary_before(first))
+
+    def summary_before(self, index: int) -> tuple[int, ...]:
+        since, count, total = self.older or (max(self.first, 2), 0, 0)      # The first outcome is a state's hash.
+        failed = self.indexes[bisect_left(self.indexes, 2):bisect_left(self.indexes, index)]
+        return since, count + len(failed), total + sum(failed)
 
     def first_difference(self, other: Outcomes, first: int, test: Callable[[str, str], bool] = differ) -> int | None:
         """Return the first operation from `first` on whose outcomes both know, and which differ."""
@@ -99,6 +114,9 @@ class Outcomes:
             return None
         unequal = {*zip(mine.indexes, mine.errors, strict=True)} ^ {*zip(theirs.indexes, theirs.errors, strict=True)}
         return next((index for index, _ in sorted(unequal) if test(mine.at(index), theirs.at(index))), None)
+
+    def last_before_suspect(self) -> int:
+        return next((at - 1 for at, its in zip(self.indexes, self.errors, strict=True) if SUSPECT in its), self.last)
 
     def rolled_back(self) -> dict[int, str]:
         return {at: error for at, error in zip(self.indexes, self.errors, strict=True) if error.endswith(ROLLED_BACK)}
@@ -113,6 +131,8 @@ class Outcomes:
 
 def resolve(votes: dict[str, str]) -> dict[str, str]:
     """Count UNKNOWN as a success, or leave it out if other members may have stored the index with their errors."""
+    if SUCCESS in votes.values():       # V3
+        votes = {name: SUCCESS if SUSPECT in its else its for name, its in votes.items()}
     abstains = any(vote not in (SUCCESS, UNKNOWN) and not vote.endswith(ROLLED_BACK) for vote in votes.values())
     return {name: SUCCESS if its == UNKNOWN else its for name, its in votes.items() if its != UNKNOWN or not abstains}
 

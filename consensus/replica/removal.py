@@ -4,6 +4,9 @@ A leader stops sending to a member as soon as it appends the config that removes
 time. After an unsafe config change, the removed members may even be a majority of the config that they know. So a
 replica asks its peers for their committed configs: all of them when it starts and while it has no leader, and as a
 leader those that do not follow it. Runs in the replica's event loop.
+
+A leader has all configs that were committed in earlier terms. If its own is no later than such a one, it was forced on
+a log that lagged, and counts as the newer.
 """
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ import json
 import logging
 import os
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import NamedTuple
 
 from consensus.member.member import Member
@@ -26,7 +30,7 @@ from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replace_file
 
 _log = logging.getLogger(__name__)
-_ConfigOf = Callable[[str, Origin], Awaitable[Config | None]]
+_ConfigOf = Callable[[str, Origin], Awaitable[tuple[Config, int] | None]]
 
 
 class _Removal(NamedTuple):
@@ -78,11 +82,11 @@ class RemovalWatch:
         if (removal := self._removal) is not None:
             member.driver.feed(Removed(removal.own_index, frozenset(removal.peers)))
             if self.is_removed:
-                _log.warning("%s was removed from its group by the Raft config of operation %d; stop this replica, or "
-                             "add it again with change_config()", self._me, removal.config_index)
+                _log.warning("%s was removed from its group; stop this replica, or add it again with change_config()",
+                             self._me)
 
     async def run(self, config_of: _ConfigOf, interval_s: float) -> None:
-        """Watch until cancelled. `config_of` returns a peer's committed config, or None if it does not tell."""
+        """Watch until cancelled. `config_of` is KrpcTransport.committed_config_of()."""
         while True:
             if (member := self._running()) is not None:
                 if self._removal is not None and not self.is_removed:
@@ -95,8 +99,12 @@ class RemovalWatch:
         found: list[Config] = []
 
         async def ask(peer: str) -> None:
-            if (config := await config_of(peer, member.raft.state.origin)) is not None:
-                found.append(config)
+            if (response := await config_of(peer, member.raft.state.origin)) is not None:
+                (config, term), state = response, member.raft.state
+                own_index, terms = state.configs.committed.opid_index, state.terms
+                is_forced = config.opid_index <= own_index and config.peer(self._me) is None \
+                    and 0 < terms.term_at(max(own_index, terms.base.index)) < term and state.is_voter()
+                found.append(replace(config, opid_index=state.configs.active.opid_index + 1) if is_forced else config)
                 # A voter cannot wait for silent peers, because an election may be over by then.
                 if member is self._running() and member.raft.state.is_voter() and self._removal is None:
                     self._learn(member, found)
@@ -130,8 +138,8 @@ class RemovalWatch:
         self._removal = _Removal(newest.opid_index, active.opid_index, peers)
         member.driver.feed(Removed(active.opid_index, frozenset(peers)))
         if not was_removed:
-            text = (f"{self._me} was removed from its group: the committed Raft config of operation "
-                    f"{newest.opid_index} has the members {', '.join(peer.peer_id for peer in newest.peers)}")
+            text = (f"{self._me} was removed from its group: the committed Raft config has the members "
+                    f"{', '.join(peer.peer_id for peer in newest.peers)}")
             _log.warning("%s; stop this replica, or add it again with change_config()", text)
             self._on_removed(text)
 

@@ -61,7 +61,7 @@ from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
 from consensus.replica.stalls import StallWatch
-from consensus.replica.state_machine import MachineApplier, StateMachine
+from consensus.replica.state_machine import MachineApplier, StateMachine, has_state_hash
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.tls import Tls, check_tls
@@ -390,8 +390,8 @@ class RaftReplica(ReplicaCalls):
             timing=self._timing, clock=clock, random=self._random or SystemRandom(), transport=self._transport,
             make_machine=applier_on, owner=_Events(self))
         member.driver.on_corruption = self._found_corruption
-        # A state on disk may have had contents before the first operation.
-        member.driver.copies_to_new_learners = on_disk is not None and self._has_snapshots
+        # A state may have had contents before the first operation, which a late member's hash is not compared with.
+        member.driver.copies_to_new_learners = self._has_snapshots and (bool(on_disk) or has_state_hash(self.machine))
         self._copies = CopySender(
             snapshots=self._snapshots, send=self._transport.copy, progress_of=self._progress_of,
             done=lambda peer: member.driver.feed(CopyDone(peer)),

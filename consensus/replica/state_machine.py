@@ -122,6 +122,10 @@ class StateMachine:
         return cls.snapshot is not StateMachine.snapshot and cls.restore is not StateMachine.restore
 
 
+def has_state_hash(machine: StateMachine) -> bool:
+    return getattr(type(machine), "state_hash", None) not in (None, StateMachine.state_hash)
+
+
 class ApplyLog(Protocol):
     """What the applier needs of a log (log_port.py)."""
 
@@ -146,7 +150,7 @@ class Witness(Protocol):
     def record_first_state(self, outcome: str | None) -> None: ...
 
     def record_version(self, index: int, version: int) -> bool:
-        """Note that an operation has needed this code version. Returns False if it has failed in an earlier run."""
+        """Note that an operation has needed this code version. Returns whether later ones need not be noted."""
 
     async def settle(self, *, waits: bool) -> None:
         """Begin to resolve the doubt. With `waits`, return once it is resolved or the member has stopped."""
@@ -183,7 +187,7 @@ class MachineApplier(ApplierBase):
         self._users_machine: Any = machine if witness is None else witness.versions.machine
         # A state may have had contents before its log. Their hash is the outcome of the log's first operation.
         self.hashes_first_state = self.is_in_doubt = witness is not None and applied == self._resumed_index == 0 \
-            and getattr(type(machine), "state_hash", None) not in (None, StateMachine.state_hash)
+            and has_state_hash(machine)
         self._stops_at_doubt = self._is_on_disk or self.hashes_first_state
         self._rolled_back = {} if witness is None else witness.rolled_back
         # The code versions above those of all successes so far. Once there are none, apply() is called directly.

@@ -24,6 +24,7 @@ from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.protos import pb
+from kudu_storage.wal.fill.acknowledged import former_end
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.reader import list_segments
 
@@ -57,6 +58,9 @@ class Survivor:
             with Log.open(wal, read_only=True) as log:
                 if log.last.index and log.last >= self.last:
                     self.last, self.last_timestamp = log.last, log.get(log.last.index).timestamp
+        floor = max(self.origin.vote_floor, former_end(wal))
+        self.lacks_acknowledged = floor > self.last
+        self.was_shortened = self.lacks_acknowledged and bool(self.origin.lost_term or floor > self.origin.vote_floor)
         if not self.last.index:
             raise NotFound(f"member {self.name} has no operation", path=directory,
                            advice="recover another member, or restore a backup")
@@ -70,6 +74,9 @@ class Survivor:
             metadata, own = found.metadata, self.config.peer(self.name)
             term, index = term_after_loss(max(metadata.term, self.last.term)), found.recovered.last_index + 1
             config = Config((Peer(self.name, address=own.address if own else ""),), index, unsafe=True)
+            # Its outcomes are the group's from now on, and other operations take the indexes of those that it has lost.
+            stored = read_stored(path := outcomes_path(self._directory, self.tablet_id))
+            write_stored(path, stored.until(index - 1)._replace(diverged_index=0), disk)
             metadata.write_vote(term, None)     # The log must not have a later term than the metadata.
             change = pb.ReplicateMsg(id={"term": term, "index": index}, timestamp=found.timestamp + 1,
                                      op_type="CHANGE_CONFIG_OP")
@@ -79,9 +86,6 @@ class Survivor:
             message.committed_config.CopyFrom(change.change_config_record.new_config)
             put_origin(message, Origin(origin.incarnation, True, origin.founders, origin.group_id), names)
             write_consensus_metadata(metadata.path, message, disk=disk)
-            if self.diverged_index:     # Its outcomes are the group's from now on.
-                path = outcomes_path(self._directory, self.tablet_id)
-                write_stored(path, read_stored(path)._replace(diverged_index=0), disk)
         return term
 
     def _open_log(self, path: str, begin: OpId) -> Log:

@@ -3,8 +3,8 @@
 N1  A leader refuses an operation that a voter would not know. A voter that is down counts with its last version.
 N2  A voter that states no version is trusted with the versions that the group has used. One that has never responded
     is also trusted with the version that this member began with.
-N3  The first success of each version sets a floor, below which no code may run. That is the version itself, unless
-    older code has had the operation too: a program may have numbered its old operations afterwards.
+N3  Each success raises a floor, below which no code may run, to its version or that of the oldest voter.
+N4  Version 1 sets no floor if code without versions has applied it: a program may number its old operations afterwards.
 """
 from __future__ import annotations
 
@@ -58,7 +58,11 @@ class Versions:
     def use(self, version: int, index: int, voters: Collection[str], *, is_replayed: bool) -> None:
         heard = [self.known[name] for name in voters if name in self.known]
         floor = min(version, *heard) if len(heard) >= majority_size(len(voters)) else 0
-        self.uses = {version: Use(min(floor, self.previous) if is_replayed else floor, index), **self.uses}
+        if not self.is_settled(version):
+            self.learn({}, {version: Use(min(floor, self.previous) if is_replayed else floor, index)})
+
+    def is_settled(self, version: int) -> bool:
+        return version in self.uses and version in (1, self.uses[version].floor)
 
     def uses_until(self, index: int) -> Uses:
         return {version: use for version, use in self.uses.items() if use.op_index <= index}
@@ -81,7 +85,7 @@ class Versions:
     def _trusted(self, name: str) -> int:
         return self.known.get(name) or max([*self.uses, 0 if name in self.known else self.first])
 
-    def refusal_of(self, payload: bytes, voters: Iterable[str]) -> KuduStorageError | None:
+    def refusal_of(self, payload: bytes, voters: Collection[str]) -> KuduStorageError | None:
         try:
             needed = operator.index(self.machine.version_needed(payload))
         except Exception as error:
@@ -91,5 +95,7 @@ class Versions:
         if not older:
             return None
         advice = "upgrade all voters first" + (", or correct the operation" if needed > self.own else "")
+        if any(self.known.get(name) == 0 for name in voters):
+            advice += "; version_needed() must return 0 for the operations that code without a version knows"
         return RequestDenied(f"the operation needs code version {needed}, but {' and '.join(older)}",
                              reason="OLD_VERSION", advice=advice)

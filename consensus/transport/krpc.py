@@ -283,15 +283,17 @@ class KrpcTransport:
             if not self._call(peer, _START_COPY, request, partial(self._asked, peer), self._options.update_timeout_s):
                 self._asked_to_copy.add(peer)
 
-    async def committed_config_of(self, peer: str, origin: Origin) -> Config | None:
-        """Ask a peer for its committed config. Returns None if it tells none, or is of another group (origin.O4)."""
+    async def committed_config_of(self, peer: str, origin: Origin) -> tuple[Config, int] | None:
+        """Ask a peer of this group (origin.O4) for its committed config, and the term in which it leads that, or 0."""
         request = pb.GetConsensusStateRequestPB(dest_uuid=self.names.wire(peer), tablet_ids=[self.tablet_id.encode()])
         reply = await self.ask(peer, _GET_STATE, request.SerializeToString(), self._options.vote_timeout_s)
         if reply is not None:
             with suppress(BadFrame):
                 for tablet in wire.parse(pb.GetConsensusStateResponsePB, reply.message).tablets:
                     if not origin.conflicts_with(fixed64_field(tablet.SerializeToString(), GROUP_ID_FIELD)):
-                        return config_from(tablet.cstate.committed_config, self.names)
+                        state = tablet.cstate
+                        leads = state.leader_uuid == self.names.uuid(peer) and not state.HasField("pending_config")
+                        return config_from(state.committed_config, self.names), state.current_term if leads else 0
         return None
 
     async def ask(self, peer: str, method: Method, payload: Payload, timeout_s: float) -> Reply | None:

@@ -59,7 +59,7 @@ def _description(survivor: Survivor) -> Iterator[str]:
     written = f", which was written at {time_text(survivor.last_timestamp)}" if survivor.last_timestamp else ""
     yield (f"Member {survivor.name} is a {'voter' if survivor.name in survivor.config.voters else 'learner'}, and has "
            f"the operations up to {survivor.last}{written}.")
-    if survivor.origin.vote_floor > survivor.last:
+    if survivor.lacks_acknowledged:
         yield "It has lost operations that it had acknowledged. A repair keeps its earlier files in set-aside/."
     if others := [name for name in survivor.addresses if name != survivor.name]:
         yield f"The recovery removes {', '.join(others)} from the group."
@@ -94,8 +94,7 @@ def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
             yield f"the group has the leader {view['leader']}; use `raft remove` and `raft add`"
     intact = running.keys() | ({survivor.name} if survivor.origin.admitted else set())
     voters = [name for name in survivor.config.voters if name in intact]
-    can_lead = survivor.origin.vote_floor <= survivor.last \
-        or not all(view.get("lacks_acknowledged") for view in running.values())
+    can_lead = not survivor.lacks_acknowledged or not all(view.get("lacks_acknowledged") for view in running.values())
     if running and can_lead and len(voters) >= majority_size(len(survivor.config.voters)):
         yield f"the voters {', '.join(voters)} are a majority, and have their files; start this member"
     for name, view in running.items():
@@ -105,7 +104,7 @@ def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
     for name, error in views.items():
         if isinstance(error, AuthenticationRefused | NotFound):
             yield f"member {name} may be running, but does not report its status: {error_text(error)}; stop it"
-    if survivor.origin.lost_term and survivor.origin.vote_floor > survivor.last:
+    if survivor.was_shortened:
         yield ("this member has lost a part of its log, and would not start with a state on disk that is ahead of the "
                "rest; recover another")
     if survivor.diverged_index:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import json
 import shutil
 
@@ -12,6 +13,7 @@ from support.replicas.replica_group import TIMING
 from support.waiting import in_loop, until
 
 from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout
+from consensus.replica.outcome_file import ERRORS_STORED_MAX
 
 pytestmark = pytest.mark.simulated
 A_WHILE_S = 10 * TIMING.heartbeat_us / 1e6      # of simulated time
@@ -155,6 +157,31 @@ async def test_a_snapshot_carries_the_outcomes_that_a_late_member_needs(tmp_path
         await group.stopped(await group.start("c", sm=Lenient()))
 
 
+@pytest.mark.parametrize("snapshots", [False, True])
+@in_loop
+async def test_an_agreed_success_stays_final_behind_more_errors_than_are_stored(tmp_path, snapshots):
+    async def reject_many():
+        with pytest.raises(ValueError, match="busy"):
+            await leader.propose_many([b"!busy"] * (ERRORS_STORED_MAX + 5))
+        await all_ready(group)
+
+    async with Members(tmp_path) as group:
+        leader = await group.leader()
+        if snapshots:
+            await reject_many()
+            await asyncio.gather(*[replica.snapshot() for replica in group.replicas.values()])
+        await leader.propose(b"x")
+        await reject_many()
+        for _ in range(2):
+            await asyncio.gather(*map(group.stop, "abc"))
+            for name in "abc":
+                (machine := Odd()).fails = set() if name == "a" else {b"x"}
+                await group.start(name, sm=machine)
+            await until(lambda: all("agreed on another" in str(group.replicas[name].failure) for name in "bc"))
+        await group.stop("b")
+        assert await (await group.start("b")).query() == ["x"]
+
+
 # -- what is compared --------------------------------------------------------------------------------------------------
 class Strict(Odd):
     def error_fingerprint(self, error):
@@ -175,6 +202,42 @@ async def test_another_class_of_error_is_a_divergence_only_between_fingerprints(
             assert "raised KeyError with the fingerprint" in str(await group.stopped(follower))
         else:
             await all_ready(group)
+
+
+def wrapping(kind):
+    class Wrapping(kind):
+        is_full = False
+
+        async def apply(self, op):
+            try:
+                if self.is_full:
+                    raise OSError(errno.ENOSPC, "full")
+            except OSError:
+                raise KeyError("cannot store it")       # noqa: B904
+            await asyncio.sleep(A_WHILE_S / 2)      # The errors reach each other first.
+            return super().apply(op)
+
+    return Wrapping
+
+
+@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
+@in_loop
+async def test_full_disks_of_a_majority_do_not_outvote_a_success(tmp_path, kind):
+    async with Members(tmp_path, kind=wrapping(kind)) as group:
+        leader = await group.leader()
+        full = [replica for replica in group.replicas.values() if replica is not leader]
+        for replica in full:
+            replica.machine.is_full = True
+        assert await leader.propose(b"x") == 1
+        await until(lambda: all("then start this member again" in str(replica.failure) for replica in full))
+        await asyncio.gather(*map(group.stop, "abc"))
+        await asyncio.gather(*[group.start(replica.name) for replica in full])
+        assert await (await group.leader()).propose(b"y") == 2
+        for replica in group.replicas.values():
+            await replica.ready()
+            replica.machine.is_full = True
+        await reject(await group.leader(), b"over a quota, while a voter is down")
+        await all_ready(group)
 
 
 class Seeded(Odd):
@@ -201,6 +264,16 @@ async def test_an_initial_member_in_memory_whose_hash_differs_stops_before_the_f
         await group.start(name, sm=machine if name == odd else None)
     assert (await group.stopped(group.replicas[odd])).index == 1 and machine.values == ["from before"]
     await group.__aexit__()
+
+
+@in_loop
+async def test_a_late_member_in_memory_gets_the_groups_first_state(tmp_path):
+    async with Members(tmp_path, kind=Seeded) as group:
+        await (await group.leader()).propose(b"x")
+        await group.stop("c")
+        shutil.rmtree(tmp_path / "c")
+        (machine := Seeded()).values.append("from before")
+        assert await (await group.start("c", sm=machine)).query(timeout=60) == ["x"]
 
 
 @in_loop
@@ -276,6 +349,19 @@ async def test_old_operations_pass_an_upgrade_that_introduces_versions_and_its_r
                         await leader.propose(b"2")
             await reject(leader, b"!2")
         await all_ready(group)
+
+
+@pytest.mark.parametrize("first", [Odd, versioned(2)], ids=["unstated", "forgotten"])
+@in_loop
+async def test_a_version_that_was_first_met_in_a_replay_sets_its_floor_at_its_next_success(tmp_path, first):
+    async with Members(tmp_path, "a", kind=first) as group:
+        await (await group.leader()).propose(b"2")
+        await (group.stop("a") if first is Odd else stop_and_forget(group, "a"))
+        await group.start("a", sm=versioned(2)())
+        await (await group.leader()).propose(b"2")
+        await group.stop("a")
+        with pytest.raises(StateDiverged, match="from code version 1 to 2"):
+            await group.start("a", sm=versioned(1)())
 
 
 @in_loop

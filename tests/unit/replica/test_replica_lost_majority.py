@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import shutil
 
 import pytest
@@ -151,3 +152,54 @@ async def test_a_restored_directory_starts_only_under_the_name_of_its_group(tmp_
     for name, count in ("bank", 1), ("another that shares the directory", 0):
         async with Operated(tmp_path, "a", group=name) as group:
             assert await group.replicas["a"].query() == count
+
+
+@in_loop
+async def test_members_that_return_yield_to_a_survivor_that_has_missed_their_last_config(tmp_path):
+    async with Operated(tmp_path) as group:
+        await (await group.leader()).propose(b"x")
+        await group.level()
+        await group.stop("a")
+        leader = await group.leader()
+        await leader.change_config(add={"d": group.peers["a"].replace("127.0.0.1", "localhost")}, learner=True)
+        await leader.change_config(remove=["d"])
+        await group.level()
+        await asyncio.gather(*map(group.stop, "bc"))
+        await recover(tmp_path / "a")
+        a, *others = [await group.start(name) for name in "abc"]
+        await until(lambda: all(one.status().is_removed for one in others))
+        assert await group.leader() is a
+
+
+@in_loop
+async def test_the_status_reports_two_members_that_were_both_recovered(tmp_path):
+    async with Operated(tmp_path) as group:
+        await (await group.leader()).propose(b"x")
+        await group.level()
+        await asyncio.gather(*map(group.stop, "abc"))
+        for name in "ab":
+            await recover(tmp_path / name)
+        for name in "ab":
+            await (await group.start(name)).ready()
+        ended = await group.command("status")
+        assert ended.returncode == 1 and "another group" in ended.stdout
+
+
+@in_loop
+async def test_a_log_that_a_repair_has_shortened_is_recovered_only_by_force_and_then_runs(tmp_path):
+    async with Operated(tmp_path, segment_size="64KiB") as group:
+        for seed in range(6):
+            with pytest.raises(ValueError, match="no"):
+                await (await group.leader()).propose(b"!no" + random.Random(seed).randbytes(1500).hex().encode())
+        await group.replicas["a"].ready()
+        await asyncio.gather(*map(group.stop, "abc"))
+        (segment,) = tmp_path.glob("a/wals/*/wal-*")
+        (data := bytearray(segment.read_bytes()))[len(data) // 2] ^= 1
+        segment.write_bytes(data)
+        await asyncio.to_thread(run_ours, "wal", "repair", str(segment.parent), "--out", str(tmp_path / "repaired"))
+        shutil.rmtree(segment.parent)
+        (tmp_path / "repaired").rename(segment.parent)
+        assert "lost a part of its log" in await recover(tmp_path / "a", run=refusal)
+        await recover(tmp_path / "a", "--force")
+        await group.start("a")
+        assert await (await group.leader()).propose(b"x") == await group.replicas["a"].query() == 1

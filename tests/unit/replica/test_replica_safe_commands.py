@@ -40,8 +40,14 @@ async def stall(group, name):
     await until(lambda: group.replicas[name].status().stalled_s)
 
 
+async def fall_behind(group, name):
+    group.replicas[name].machine.apply = lambda _: asyncio.sleep(0.2)
+    await (await group.leader()).propose_many([b"x"] * 200)
+    await asyncio.sleep(1.5)      # of simulated time
+
+
 @pytest.mark.parametrize(("fault", "cause"), [
-    (stop, "no response from {}"), (hang_disk, "{} has not logged"),
+    (stop, "no response from {}"), (hang_disk, "{} has not logged"), (fall_behind, "of {} is far behind"),
     pytest.param(stall, "of {} is stalled", marks=pytest.mark.slow)])
 @in_loop
 async def test_a_voter_that_the_majority_needs_is_neither_removed_nor_demoted(tmp_path, fault, cause):
