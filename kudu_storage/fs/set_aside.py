@@ -60,6 +60,17 @@ def set_aside(root: str, tablet_id: str, paths: Iterable[str], disk: Disk) -> st
     return copy
 
 
+def copy_aside(root: str, tablet_id: str, paths: Iterable[str], disk: Disk) -> str:
+    """Like set_aside(), for files that also stay in their place."""
+    with new_copy(root, tablet_id, disk) as copy:
+        for path in paths:
+            target = os.path.join(copy, os.path.relpath(path, root))
+            _make_directories(os.path.dirname(target), disk)
+            copy_file(Path(path), target, disk)
+            disk.sync_dir(os.path.dirname(target))
+    return copies_set_aside(root, tablet_id)[-1]
+
+
 def _rename(path: str, target: str, disk: Disk) -> bool:
     """Rename durably, or return False if the target is on another file system."""
     try:

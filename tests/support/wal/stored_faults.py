@@ -4,7 +4,9 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+from kudu_storage.wal.fill.runs import Run, scan
 from kudu_storage.wal.manifest import MANIFEST_NAME
+from kudu_storage.wal.reader import open_segment
 
 FAULTS = ("zeros", "garbage", "bit", "cut", "zeroed end", "empty", "missing")
 
@@ -23,6 +25,29 @@ def inject(fault: str, path: Path, rng: random.Random) -> None:
         data[sector] = (rng.randbytes if fault == "garbage" else bytes)(len(data[sector]))
     path.write_bytes(data)
     return None
+
+
+def overwrite(path: Path, offset: int, data: bytes = bytes(512)) -> None:
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def batches_of(path: Path) -> list[Run]:
+    with open_segment(path) as segment:
+        at, batches = segment.first_offset, []
+        while run := scan(segment, at, until=at + 1):
+            batches.append(run)
+            at = run.summary.end
+    return batches
+
+
+def tear_group_commit(path: Path, offset: int) -> None:
+    """Zero a sector of a segment and the COMMITs after it, as if all that follows had been waiting for one sync."""
+    for batch in batches_of(path):
+        if batch.summary.commits and batch.start > offset:
+            overwrite(path, batch.start, bytes(batch.summary.end - batch.start))
+    overwrite(path, offset)
 
 
 def drop_manifests(root: str | Path) -> None:
