@@ -24,14 +24,17 @@ from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, record_config
 from consensus.transport.names import Names, is_uuid
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, MissingKey
+from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked, MissingKey, NoSpace
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
-from kudu_storage.wal.fill.acknowledged import record_former_end
+from kudu_storage.fs.set_aside import copy_aside
+from kudu_storage.wal.fill.acknowledged import record_durability, record_former_end
+from kudu_storage.wal.fill.torn_tail import torn_tail
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_scan import LogScan, scan_log
 from kudu_storage.wal.manifest import remove_manifest
 from kudu_storage.wal.reader import list_segments
@@ -71,7 +74,7 @@ def first_config(me: str, peers: Mapping[str, str], join: bool) -> Config:
 
 def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
                  open_log: Callable[[str, OpId], Log], provider: KeyProvider | None = None, *,
-                 repairs: bool = False) -> Found:
+                 repairs: bool = False, is_synced: bool = True) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
     make_directory(directory, disk)
     instance_file = os.path.join(directory, "instance")
@@ -96,6 +99,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         remove_manifest(wal, disk)
     begin = MINIMUM_OPID if snapshot is None else snapshot.last
     with contextlib.ExitStack() as opened, _blamed_on(wal):
+        _keep_torn_tail(directory, tablet_id, wal, disk, is_synced)
         opened.callback((log := open_log(wal, begin)).close)
         scan = scan_log(log.path)
         if _is_superseded(scan, begin):
@@ -103,6 +107,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
             remove_log(wal, disk)
             opened.callback((log := open_log(wal, begin)).close)
             scan = scan_log(log.path)
+        record_durability(wal, disk, is_synced=is_synced)
         if not scan.first_index:        # Nothing else would show the loss of the snapshot.
             record_former_end(wal, begin, disk)
         oldest = _members_of(scan, names)
@@ -110,6 +115,18 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
                       log.first_index, oldest, _bytes_after(log, begin.index))
         opened.pop_all()
     return found
+
+
+def _keep_torn_tail(directory: str, tablet_id: str, wal: str, disk: Disk, is_synced: bool) -> None:
+    """Copy the intact entries that recovery will drop. They raise no vote floor, which no log might reach after a power
+    loss on all members. If the member is running, opening its log reports that."""
+    with contextlib.suppress(LogLocked), contextlib.closing(LogDirectory(wal, True, disk)):
+        if (tail := torn_tail(wal, was_synced=is_synced)) is not None and tail.segments:
+            try:
+                copy = copy_aside(directory, tablet_id, [os.path.join(directory, "instance"), *tail.segments], disk)
+                _log.warning("%s: %s; its tail was set aside in %s", wal, tail, copy)
+            except NoSpace:
+                _log.warning("%s: %s; there is no space to set its tail aside", wal, tail)
 
 
 @contextlib.contextmanager

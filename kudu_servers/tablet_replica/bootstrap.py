@@ -42,7 +42,7 @@ def open_tablet(shared: Shared, tablet_id: str) -> OpenedTablet:
         store.close()
         raise
     if len(metadata.config.voters) > 1:     # A full disk has not recorded it.
-        recovered = replace(recovered, former_end=max(recovered.former_end, store.unsynced_loss.end))
+        recovered = replace(recovered, former_end=max(recovered.former_end, store.unsynced_loss.vote_floor))
     shared.clock.observe(max(store.scan.timestamp, store.rows.applied_timestamp))
     return OpenedTablet(store, metadata, replace(recovered, floor=shared.clock.resume()))
 

@@ -24,9 +24,10 @@ from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
     MissingOperations,
+    Unsupported,
 )
 from kudu_storage.fs.files.encryption import read_at
-from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.layout import WALS, is_tablet_id, segment_name
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.manifest import (
     WAY_OUT,
@@ -34,7 +35,7 @@ from kudu_storage.wal.manifest import (
     Position,
     read_log_manifest,
 )
-from kudu_storage.wal.reader import Segment, open_segment
+from kudu_storage.wal.reader import Segment, open_segment, renamed
 from kudu_storage.wal.report import operations_text
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.segment_end import classify_end
@@ -51,11 +52,49 @@ _FIRST_BYTES: Final = 1 << 16
 def surveyed(directory: str, tablet_id: bytes | None, *, is_strict: bool = False) -> Iterator[Found]:
     """Inspect the log without changing it, keeping its segments readable. Raises as recover(), and OSError."""
     with survey_log(directory, is_strict=is_strict) as survey:
+        if tablet_id is not None and tablet_id == tablet_id_by_path(directory):
+            _check_headers(survey, tablet_id)
         members = survey.require_intact()
         if tablet_id is not None and members and (own := members[0].header.tablet_id) != tablet_id:
             raise InvalidArgument(f"the log belongs to tablet {own.decode('ascii', 'replace')}, "
                                   f"not {tablet_id.decode('ascii', 'replace')}", path=members[0].path)
         yield _look(survey)
+
+
+def tablet_id_by_path(directory: str) -> bytes | None:
+    """Return the id of the tablet or group whose log belongs in this directory, or None for any other directory."""
+    parent, name = os.path.split(os.path.abspath(directory))
+    return name.encode() if os.path.basename(parent) == WALS and is_tablet_id(name) else None
+
+
+def _check_headers(survey: Survey, tablet_id: bytes) -> None:
+    """Headers have no checksum. In a tablet's own directory, a wrong id or codec is not the caller's mistake."""
+    for file in survey.files:
+        if isinstance(file.error, Unsupported) and file.error.segment:
+            raise BadFormat(file.error.detail, path=file.file.path, segment=file.error.segment, offset=0,
+                            advice=WAY_OUT)
+    for segment in survey.require_intact()[:1]:
+        _check_tablet_id(segment, tablet_id)
+
+
+def _check_tablet_id(segment: Segment, tablet_id: bytes | None) -> None:
+    if tablet_id is not None and segment.header.tablet_id != tablet_id:
+        raise Contradiction(f"the header names tablet {segment.header.tablet_id.decode('ascii', 'replace')}, but the "
+                            f"log belongs to tablet {tablet_id.decode()}", path=segment.path,
+                            segment=segment.sequence, offset=0, advice=WAY_OUT)
+
+
+def verify_written(path: str, end_offset: int) -> None:
+    """Check a segment of an open log, which has written it up to this offset. Raises as open_segment()."""
+    with open_segment(path) as segment:
+        _check_tablet_id(segment, tablet_id_by_path(os.path.dirname(path)))
+        if not segment.closed:
+            segment.file_size = segment.end_offset = end_offset
+        scanner, tally = segment.scanner(whole=True), EntryTally()
+        while (chunk := scanner.next_chunk()) is not None:
+            tally.add(chunk)
+        if error := segment.error_of(scanner) or segment.entry_count_error(tally.entries) or renamed(segment):
+            raise error
 
 
 @dataclass(frozen=True, slots=True)

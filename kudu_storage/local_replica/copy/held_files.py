@@ -15,11 +15,12 @@ from __future__ import annotations
 import _thread
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage.common.opid import OpId
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import (
     Collected,
@@ -43,7 +44,9 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.anchors import Anchor
+from kudu_storage.wal.fill.acknowledged import former_end
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_inspection import verify_written
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.survey import survey_log
@@ -92,6 +95,22 @@ class _SegmentFile:
     def __del__(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)
+
+
+class _VerifiedSegment(_SegmentFile):
+    """A segment whose first read raises CorruptionError if a copy of it would not open, or would lack entries."""
+
+    def __init__(self, path: str, end_offset: int) -> None:
+        super().__init__(path, end_offset)
+        self._end_offset, self._is_verified = end_offset, False
+
+    def read(self, offset: int = 0, size: int | None = None) -> bytes:
+        data = super().read(offset, size)
+        if not self._is_verified:
+            with suppress(NotFound):        # H2
+                verify_written(self.path, self._end_offset)
+            self._is_verified = True
+        return data
 
 
 class _Bytes:
@@ -174,9 +193,11 @@ def anchor_index(segments: Sequence[SegmentFacts], position: int) -> int:
 
 # -- of an open tablet -------------------------------------------------------------------------------------------------
 class FileHolder:
-    """Pins the files of a tablet that is open for writing in this process."""
+    """Pins the files of a tablet that is open for writing in this process. `verifies` applies to its segments."""
 
-    def __init__(self, metadata: TabletMetadata, log: Log, cmeta_path: Path, blocks: BlockManager) -> None:
+    def __init__(self, metadata: TabletMetadata, log: Log, cmeta_path: Path, blocks: BlockManager, *,
+                 verifies: bool = False) -> None:
+        self._open_segment = _VerifiedSegment if verifies else _SegmentFile
         self._metadata, self._log, self._cmeta_path, self._blocks = metadata, log, cmeta_path, blocks
         self._lock = _thread.RLock()
         self._held: WeakMembers[HeldFiles] | None = WeakMembers()       # under the lock; None: closed
@@ -231,8 +252,8 @@ class FileHolder:
         try:
             segments = [facts for facts in self._log.segments() if facts.bytes]
             files: dict[FileId, _Readable] = {
-                segment(facts.sequence): _SegmentFile(os.path.join(self._log.path, segment_name(facts.sequence)),
-                                                      facts.bytes) for facts in segments}
+                segment(facts.sequence): self._open_segment(os.path.join(self._log.path, segment_name(facts.sequence)),
+                                                            facts.bytes) for facts in segments}
             for reference in live_references(superblock):
                 files[block(reference.block_id)] = self._blocks.open_block(reference.block_id)
             consensus = read_consensus_metadata(self._cmeta_path).message
@@ -254,6 +275,10 @@ class StoppedReplica:
 
     def __init__(self, roots: ServerRoots, tablet_id: str, blocks: BlockManager | None = None) -> None:
         self._roots, self.tablet_id, self._blocks = roots, tablet_id, blocks
+
+    def vote_floor(self) -> OpId:
+        """Return the former end of a log that was shortened (R17), or MINIMUM_OPID."""
+        return former_end(str(self._roots.tablet(self.tablet_id).wal_dir))
 
     def hold_files(self, owner: str) -> HeldFiles:
         """See FileHolder.hold(). Raises NotFound, CorruptionError, DiskError."""

@@ -17,9 +17,8 @@ from kudu_storage.fs.files.layout import WALS, segment_sequence
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.local_replica.copy.salvage import salvage_tail
 from kudu_storage.protos import pb
-from kudu_storage.wal.fill.acknowledged import highest_named, record_former_end
-from kudu_storage.wal.log_inspection import surveyed
-from kudu_storage.wal.manifest import read_log_manifest
+from kudu_storage.wal.fill.acknowledged import record_former_end
+from kudu_storage.wal.fill.torn_tail import torn_tail
 
 _log = logging.getLogger(logger_name(__name__))
 LOSSES: Final = (CorruptionError, NotFound, NoSuchBlock)
@@ -56,34 +55,25 @@ class UnsyncedLoss:
 
     end: OpId = MINIMUM_OPID
     copy: str | None = None
+    vote_floor: OpId = MINIMUM_OPID
 
 
-def record_unsynced_loss(roots: ServerRoots, blocks: BlockManager, tablet_id: str, disk: Disk) -> UnsyncedLoss:
-    """Keep the evidence of operations that recovery is about to drop as a torn tail. Raises OSError.
+def record_unsynced_loss(roots: ServerRoots, blocks: BlockManager, tablet_id: str, disk: Disk, *,
+                         was_synced: bool) -> UnsyncedLoss:
+    """Keep the evidence of operations that recovery is about to drop as a torn tail. Raises as torn_tail().
 
     Without fsync they were acknowledged, so the replica votes by them (R17). It must open on a full disk too.
     """
     directory = str(roots.wal_root / WALS / tablet_id)
-    manifest = read_log_manifest(directory)
-    if manifest is not None and manifest.closed is not None and manifest.acknowledged == manifest.synced:
+    if (tail := torn_tail(directory, was_synced=was_synced)) is None:
         return UnsyncedLoss()
-    try:
-        with surveyed(directory, None) as found:
-            # A segment whose first entry is lost counts as empty.
-            torn = [one.segment.path for one in found.unclosed if one.is_lossy] + [one.path for one in found.empty]
-            last, _ = found.last_operation()
-            is_suspect = torn or found.survey.lost_since_closing(last.index)
-    except CorruptionError:     # Opening the log reports it.
-        return UnsyncedLoss()
-    if not is_suspect or (end := highest_named(directory)) <= last:
-        return UnsyncedLoss()
+    floor = tail.end if tail.was_acknowledged else MINIMUM_OPID
     with contextlib.suppress(NoSpace):
-        record_former_end(directory, end, disk)
+        record_former_end(directory, floor, disk)
     try:
-        copy = salvage_tail(roots, blocks, tablet_id, map(Path, torn), disk) if torn else None
+        copy = salvage_tail(roots, blocks, tablet_id, map(Path, tail.segments), disk) if tail.segments else None
     except OSError as error:
         copy = None
         _log.warning("tablet %s: cannot set the tail of its log aside: %s", tablet_id, getattr(error, "detail", error))
-    _log.warning("tablet %s: the log has lost unsynced operations, and ends with %s instead of %s%s", tablet_id, last,
-                 end, f"; its tail was set aside in {copy}" if copy else "")
-    return UnsyncedLoss(end, copy)
+    _log.warning("tablet %s: %s%s", tablet_id, tail, f"; its tail was set aside in {copy}" if copy else "")
+    return UnsyncedLoss(tail.end, copy, floor)

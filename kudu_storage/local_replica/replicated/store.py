@@ -24,7 +24,7 @@ from kudu_storage.local_replica.copy.held_files import FileHolder, HeldFiles
 from kudu_storage.local_replica.lifecycle.open_checks import check_group, check_superblock
 from kudu_storage.local_replica.replicated.log_applier import LogApplier
 from kudu_storage.local_replica.replicated.log_retention import KeptLog
-from kudu_storage.local_replica.replicated.losses import Adviser, UnsyncedLoss, has_peers, record_unsynced_loss
+from kudu_storage.local_replica.replicated.losses import Adviser, has_peers, record_unsynced_loss
 from kudu_storage.local_replica.replicated.lost_tail import LostTail
 from kudu_storage.local_replica.replicated.recovery import prepare_log_directory, recover_replica
 from kudu_storage.local_replica.replicated.results_file import results_bytes
@@ -33,6 +33,7 @@ from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.wal.fill.acknowledged import record_durability
 from kudu_storage.wal.log import Log
 
 # Never reached: a leader bounds what is not committed, and a follower gets a window of that. A COMMIT cannot wait.
@@ -64,12 +65,13 @@ class ReplicaStore:
             check_group(superblock, tenant.directories, roots)
             prepare_log_directory(files, superblock, consensus, self.disk)
             self.advise = Adviser(has_peers(consensus.message))
-            self.unsynced_loss = record_unsynced_loss(roots, tenant.blocks, tablet_id, self.disk) \
-                if log_options.get("durability") == "os" else UnsyncedLoss()
+            is_synced = log_options.get("durability", "fsync") == "fsync"
+            self.unsynced_loss = record_unsynced_loss(roots, tenant.blocks, tablet_id, self.disk, was_synced=is_synced)
             self.log = Log.open(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
                                 schema_version=superblock.schema_version, disk=self.disk, queue_size=_QUEUE_BYTES,
                                 **log_options)
             opened.callback(self._close_log)
+            record_durability(self.log.path, self.disk, is_synced=is_synced)
             if self.log._archive is not None:
                 self.log._archive.advise = self.advise
             self.lost_tail = LostTail(self.log, self.disk)
@@ -87,7 +89,7 @@ class ReplicaStore:
             self.applier = LogApplier(self.kept, self.maintenance, self.results, version=found.version,
                                       lost_until=found.lost_until, history_seconds=history_seconds,
                                       has_own_history=superblock.message.extra_config.HasField("history_max_age_sec"))
-            self.holder = FileHolder(self.metadata, self.log, self.cmeta_path, tenant.blocks)
+            self.holder = FileHolder(self.metadata, self.log, self.cmeta_path, tenant.blocks, verifies=True)
             self._rows_before = _live_rows(self.rows) - self._rows_gained()
             tenant.delete_garbage()
             self.maintenance.clean_up()

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from kudu_storage.common.shortages import is_shortage
@@ -12,6 +12,7 @@ from kudu_storage.fs.files.encryption import read_cipher
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.wal.archive.continuation import Archive
 from kudu_storage.wal.fill.runs import reopened
+from kudu_storage.wal.log_inspection import tablet_id_by_path
 from kudu_storage.wal.reader import MAGIC_AND_LENGTH_BYTES, Segment, list_segments, open_segment, read_footer
 from kudu_storage.wal.survey import is_all_zeros, is_same_tablet, usual_tablet_id
 
@@ -77,6 +78,12 @@ def _open(path: str) -> Segment | None:
     return None
 
 
+def corrected_tablet_id(directory: str, segments: Sequence[Segment]) -> bytes:
+    """Return the id of a log that is repaired. With one segment, only the directory shows that its id is corrupt."""
+    usual, named = usual_tablet_id(segments), tablet_id_by_path(directory)
+    return named if named is not None and is_same_tablet(usual, named) else usual
+
+
 def own_files(directory: str) -> LogFiles:
     """Number the files of the log that is repaired. A header decides only where the name is far from all others."""
     listed = [(file, _open(file.path)) for file in list_segments(directory)]
@@ -91,7 +98,7 @@ def own_files(directory: str) -> LogFiles:
     while paths and is_all_zeros(last := paths[max(paths)]) and os.path.getsize(last):
         del paths[max(paths)]       # It was preallocated, and never used.
     if segments := [segment for _, segment in listed if segment is not None]:
-        return LogFiles(directory, paths, paths.__getitem__, usual_tablet_id(segments))
+        return LogFiles(directory, paths, paths.__getitem__, corrected_tablet_id(directory, segments))
     name = os.path.basename(os.path.abspath(directory))
     return LogFiles(directory, paths, paths.__getitem__, name.encode() if is_tablet_id(name) else None)
 

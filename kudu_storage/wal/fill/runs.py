@@ -14,7 +14,8 @@ from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.wal.segment import SegmentScanner
 from kudu_storage._native.wal.summary import Span, Summary
 from kudu_storage.errors import Truncated
-from kudu_storage.wal.reader import Segment
+from kudu_storage.fs.files.encryption import content_offset
+from kudu_storage.wal.reader import CODEC_NAMES, Segment
 from kudu_storage.wal.segment_writers import SegmentWriter
 
 UNLIMITED: Final = (1 << 63) - 1
@@ -166,6 +167,17 @@ def next_entry(file: Segment, offset: int) -> int | None:
         for at in range(start, file.file_size, _STEP_BYTES):
             with contextlib.suppress(OSError):
                 return opened.find_entry(at)
+    return None
+
+
+def from_first_entry(file: Segment) -> Segment | None:
+    """Find the codec and the first intact entry of a file whose header is lost."""
+    at = content_offset(file.cipher)
+    while (found := next_entry(file, at)) is not None:
+        at = found
+        for codec in CODEC_NAMES:
+            if scan(guess := replace(file, codec=codec, first_offset=at), at, until=at + 1):
+                return guess
     return None
 
 

@@ -14,11 +14,10 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.fs.files.encryption import content_offset
 from kudu_storage.wal.fill.copies import LogFiles
 from kudu_storage.wal.fill.report import KnownEnds
-from kudu_storage.wal.fill.runs import UNLIMITED, Draft, Hole, Run, is_blank_from, next_entry, scan
-from kudu_storage.wal.reader import CODEC_NAMES, Segment
+from kudu_storage.wal.fill.runs import UNLIMITED, Draft, Hole, Run, from_first_entry, is_blank_from, next_entry, scan
+from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 
 _MISSING_MAX: Final = 100_000
@@ -133,17 +132,12 @@ def _draft(own: LogFiles, sources: Sequence[LogFiles], sequence: int, versions: 
 
 
 def _without_header(own: LogFiles, sources: Sequence[LogFiles], sequence: int) -> Segment | None:
-    """Find the codec and the first intact entry of a file whose header is lost everywhere."""
+    """Read a file whose header is lost everywhere."""
     if sequence not in own.sequences:
         return None
     like = next(filter(None, (files.any_segment(sequence) for files in (own, *sources))), None)
     file = None if like is None else own.read_like(sequence, replace(like, cipher=None))
-    at = None if file is None else content_offset(file.cipher)
-    while file is not None and at is not None and (at := next_entry(file, at)) is not None:
-        for codec in CODEC_NAMES:
-            if scan(guess := replace(file, codec=codec, first_offset=at), at, until=at + 1):
-                return guess
-    return None
+    return None if file is None else from_first_entry(file)
 
 
 def _read(draft: Draft, versions: list[Segment], at: int, *, is_last: bool) -> None:
