@@ -330,7 +330,7 @@ class RaftReplica(ReplicaCalls):
     def _open(self) -> Found:
         self._removal.open()
         found = open_replica(self.folder, self.name, self.tablet_id, self._first, self._transport.names, self._disk,
-                             self._open_log, self._key_provider, repairs=self._repairs)
+                             self._open_log, self._key_provider, repairs=self._repairs, is_synced=self._is_synced)
         try:
             self._members.open(found)
             self._set_aside = tuple(copies_set_aside(self.folder, self.tablet_id))
