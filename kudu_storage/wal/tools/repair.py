@@ -30,7 +30,7 @@ from kudu_storage.fs.files.replacement import replace_file, sync_path
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.fill.acknowledged import highest_named, record_former_end
-from kudu_storage.wal.fill.copies import own_files, source_files
+from kudu_storage.wal.fill.copies import corrected_tablet_id, own_files, source_files
 from kudu_storage.wal.fill.output import is_unchanged, write_segment
 from kudu_storage.wal.fill.plan import FillPlan
 from kudu_storage.wal.fill.report import Filled, KnownEnds, Missing
@@ -49,7 +49,6 @@ from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.report import Problem
 from kudu_storage.wal.segment_rewrite import rewrite_segment
-from kudu_storage.wal.survey import usual_tablet_id
 from kudu_storage.wal.tools.offline_log import OfflineLog, is_other_history
 from kudu_storage.wal.tools.segment_check import SegmentCheck
 
@@ -166,7 +165,7 @@ def _copy_prefix(log: OfflineLog, out: str | os.PathLike[str]) -> RepairReport:
     pieces = []
     copied: list[tuple[SegmentCheck, _Plan]] = []
     files = list(log.check())
-    tablet_id = usual_tablet_id([file.segment for file in files if file.segment is not None])
+    tablet_id = corrected_tablet_id(log.path, [file.segment for file in files if file.segment is not None])
     for file, plan in _plans(files, log):
         piece = Piece(file.name, plan.action, plan.bytes, plan.entries, plan.reason)
         if plan.action != "left out":
