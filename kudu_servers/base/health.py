@@ -88,7 +88,7 @@ class HealthService:
         ).SerializeToString()
 
     def _replica_health(self, tablet: ReplicatedTablet | None) -> pb.CheckHealthResponsePB:
-        if tablet is not None and not tablet.has_scrub_problems and self._space.shortage is None \
+        if tablet is not None and not tablet.is_corrupt and self._space.shortage is None \
                 and (status := tablet.status()) is not None:
             return pb.CheckHealthResponsePB(intact_commit_index=status.commit_index)
         return pb.CheckHealthResponsePB()

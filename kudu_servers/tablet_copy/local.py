@@ -18,13 +18,14 @@ from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import CopyRefused, NotFound
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.fs.files.layout import TabletFiles
+from kudu_storage.fs.files.layout import WALS, TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.local_replica.copy.copied_files import CopiedFiles
 from kudu_storage.local_replica.copy.held_files import StoppedReplica
 from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
 from kudu_storage.local_replica.copy.rules import check_replaceable
+from kudu_storage.wal.fill.acknowledged import record_former_end
 
 
 class LocalCopies(NamedTuple):
@@ -75,7 +76,20 @@ async def copy_local_tablet(replica: StoppedReplica, source_uuid: str, destinati
     with DiskThread() as thread:
         async with thread.opened(partial(CopiedFiles.open, destination, replica.tablet_id, disk=disk)) as target:
             source = _LocalSource(replica, source_uuid)
-            return await TabletCopy(replica.tablet_id, source, target, thread, CopyOptions(), progress).run()
+            copy = _LocalCopy(replica.tablet_id, source, target, thread, CopyOptions(), progress)
+            copy.keep_vote_floor = partial(record_former_end, str(destination.wal_root / WALS / replica.tablet_id),
+                                           await thread.run(replica.vote_floor), disk or Disk())
+            return await copy.run()
+
+
+class _LocalCopy(TabletCopy):
+    """A copy that may take the place of its source, and so must vote as that would (R17)."""
+
+    keep_vote_floor: Callable[[], None]
+
+    async def finish(self, begun: Begun) -> None:
+        await self._disk.run(self.keep_vote_floor)
+        await super().finish(begun)
 
 
 class _LocalSource:

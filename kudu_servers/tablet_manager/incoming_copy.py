@@ -131,6 +131,7 @@ class _ServersCopy(TabletCopy):
             await self._disk.run(write_results, str(shared.roots.wal_root / WALS / self.tablet_id),
                                  await self._fetch_container(begun, WRITE_RESULTS), shared.disk)
         await self._replica.stop()                  # C1
+        last = self._replica.last
         await super().finish(begun)
         await self._disk.run(self._target.close)    # a tablet is open or being copied, never both
         await self._replica.reload()
@@ -138,3 +139,4 @@ class _ServersCopy(TabletCopy):
         self._replica.may_have_only_copy = False    # If it does not open, it has nothing that the source lacks.
         if self._replica.awaits_copy and self._replica.failure is not None:     # The source's log may be corrupt.
             self._replica.copy_backoff.next_delay_s(self._replica.failure, time.monotonic())
+            await self._replica.discard_copy(last)

@@ -24,6 +24,7 @@ from consensus.transport.codes import AppStatus, CopyDenial, TabletError, Tablet
 from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions
 from kudu_servers.tablet_manager.backoff import is_transient
+from kudu_servers.tablet_manager.corruption import CorruptReplicas
 from kudu_servers.tablet_manager.eviction import EvictedLog, Verdict
 from kudu_servers.tablet_manager.files import Stored, check_tablet_id
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
@@ -37,10 +38,12 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, Rep
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.local_replica.replicated.losses import is_log_corrupt
 from kudu_storage.protos import pb
 
 # The most concurrent creations, so that the first tablets of a burst run while the last ones wait.
 CREATIONS_MAX: Final = 4
+_REFILL_POLL_S: Final = 1.0
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -57,6 +60,7 @@ class TabletManager:
                  copy_options: CopyOptions, check_id: Callable[[str], None] = check_tablet_id) -> None:
         self.host, self._check_id = host, check_id
         self.replicas = {tablet_id: self._new_replica(tablet_id, stored) for tablet_id, stored in found.items()}
+        self.corrupt = CorruptReplicas(host.shared.endpoint.peers)
         self._opens_max, self._copies_max, self._copy_options = opens_max, copies_max, copy_options
         self._waiting = deque(sorted(self.replicas.values(), key=lambda replica: replica.stored.work))
         for replica in self._waiting:
@@ -192,6 +196,8 @@ class TabletManager:
         """Watch a replica that has lost operations, and reopen it with a lower vote floor if no voter has them."""
         host, loss = self.host, tablet.store.unsynced_loss
         floor = await reachable_floor(host.shared, tablet)
+        while floor is None and tablet.member.raft.state.terms.last < loss.end and not tablet.has_ended:
+            await asyncio.sleep(_REFILL_POLL_S)     # The torn tail of a synced log has raised no floor.
         del self._retries[replica.tablet_id]
 
         async def steps(floor: OpId) -> None:
@@ -227,6 +233,7 @@ class TabletManager:
             await copy.abandon()
         await self.settled()
         await asyncio.gather(*(replica.stop() for replica in self.replicas.values()))
+        self.corrupt.close()
 
     # -- transitions ---------------------------------------------------------------------------------------------------
     def _begin(self, replica: ManagedReplica, transition: str, steps: Coroutine[Any, Any, None]
@@ -261,7 +268,8 @@ class TabletManager:
             if not replica.stored.is_replica:
                 del self.replicas[replica.tablet_id]
             elif (tablet := replica.tablet) is not None:
-                if tablet.member.raft.state.lacks_acknowledged and not self._is_closing:
+                has_lost = tablet.member.raft.state.lacks_acknowledged or tablet.store.unsynced_loss.copy
+                if has_lost and not self._is_closing:
                     self._retries[replica.tablet_id] = start_task(self._await_refill(replica, tablet))
             else:
                 self._retry_later(replica, failure or replica.failure)
@@ -402,9 +410,11 @@ class TabletManager:
         await copy.run()
 
     def report_corruption(self, tablet_id: str, error: KuduStorageError) -> None:
-        """Fail a tablet of which a file was found to be corrupt."""
+        """Fail a tablet of which a file was found to be corrupt. That can wait for a segment, which no scan reads."""
         tablet = self.find(tablet_id)
-        if tablet is not None:
+        if tablet is not None and is_log_corrupt(error):
+            self.corrupt.add_source(tablet, error)
+        elif tablet is not None:
             tablet.fail(error)
 
 

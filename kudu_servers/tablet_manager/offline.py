@@ -16,6 +16,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.wal.fill.torn_tail import torn_tail
 
 _ONLY_CLEAN = "--clean_unsafe, to delete the replica without leaving a tombstone"
 
@@ -53,6 +54,8 @@ def plan_deletions(roots: ServerRoots, files: ReplicaFiles, patterns: Sequence[s
                 raise stored.error
             if state == TOMBSTONED and is_ready:
                 last = last_logged_op_id(replica)
+                if last is not None and (tail := torn_tail(str(replica.log_dir), was_synced=False)) is not None:
+                    last = tail.end     # The server may have acknowledged it (R17).
         except CorruptionError as error:
             error.advice = _ONLY_CLEAN
             raise

@@ -41,7 +41,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.rules import DELETED
+from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.local_replica.replicated.losses import LOSSES, Adviser, has_peers, is_log_corrupt
 
 # Bytes that a follower may still append on a nearly full disk: enough for writes in flight and schema changes.
@@ -297,6 +297,16 @@ class ManagedReplica:
             _log.info("%s: its data was successfully deleted", self)
         finally:
             await self.reload()
+
+    async def discard_copy(self, last: OpId | None) -> None:
+        """Turn a tablet copy that does not open into the tombstone that it has replaced, which voted by `last`.
+
+        After a restart it would pass for a corrupt replica, and displace the real one among those set aside.
+        """
+        await self.stop()
+        self._closed_at = last
+        await self.remove(TOMBSTONED)
+        await self.become_tombstone(f"Tablet Copy failed: {self.failure}")
 
     async def _set_aside(self, *, is_optional: bool) -> None:
         """L4. It is optional for a dropped tablet and a mere doubt, since removals must work on a full disk."""

@@ -13,6 +13,6 @@ def set_up_scrub(base: ServerBase, manager: TabletManager, parts: contextlib.Asy
     if base.scrub_options is not None:
         from kudu_servers.tablet_manager.scrub import ServerScrub
 
-        scrub = ServerScrub(base.scrub_options, base.endpoint.peers)
+        scrub = ServerScrub(base.scrub_options, manager.corrupt)
         parts.callback(scrub.close)
         manager.host.start_scrub = scrub.add

@@ -6,6 +6,8 @@ refilled it (R17). If all logs are shorter than that, no leader could be elected
 G1  The new floor is the end of the longest log, so the election loses nothing that a voter still has.
 G2  With synced logs, every voter must report its log. Without fsync a power loss is expected to lose writes, and must
     need no operator: a majority is then enough, once the others have been silent for as long as a leader would wait.
+G3  Without fsync, a voter whose log is corrupt counts as having none. A power loss can leave such a log, and waiting
+    would not repair it. It still votes by its own floor, and is set aside before it is replaced.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -63,6 +65,6 @@ async def _log_end(shared: Shared, uuid: str, tablet_id: str) -> OpId | None:
         response = parse(pb.GetLastOpIdResponsePB, reply.message)
     except (RpcError, BadFrame):
         return None
-    if response.HasField("error"):      # A replica with a corrupt log, which a repair could use, is "not found" too.
+    if response.HasField("error"):      # A replica with a corrupt log is "not found" too (G3).
         return MINIMUM_OPID if response.error.code in _HAS_NO_LOG and not _is_synced(shared) else None
     return OpId(response.opid.term, response.opid.index)

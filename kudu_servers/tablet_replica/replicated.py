@@ -71,6 +71,7 @@ class ReplicatedTablet:
         self.tablet_id, self.rows = store.tablet_id, store.rows
         self.failure: BaseException | None = None
         self.has_diverged = False       # It has committed operations that a leader lacks.
+        self.corrupt_segment: str | None = None     # the path of one that a tablet copy has met
         self.peer_failures = PeerFailures(f"tablet {self.tablet_id}")
         self.scan_counts = ScanCounts()
         self._shared = shared
@@ -225,8 +226,10 @@ class ReplicatedTablet:
         return None if scrub is None else scrub.stats()
 
     @property
-    def has_scrub_problems(self) -> bool:
-        return (stats := self.scrub_stats()) is not None and bool(stats["problems"])
+    def is_corrupt(self) -> bool:
+        """Whether the scrub or a tablet copy has found a problem in a file that the replica still has."""
+        stats = self.scrub_stats()
+        return self.corrupt_segment is not None or (stats is not None and bool(stats["problems"]))
 
     def memory_rejections(self) -> MemoryRejections:
         """Return how often the replica has pushed back for lack of memory. Safe from any thread."""

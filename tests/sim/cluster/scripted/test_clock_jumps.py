@@ -49,3 +49,18 @@ def test_a_leader_whose_clock_alone_is_wrong_goes_on_and_notices_a_second_jump(c
     for server in cluster.servers:
         server.host.set_clock_error(3660 if server is leader else 60)
     assert_dated(client, table, 2, 60)
+
+
+def test_no_write_is_backdated_after_clocks_that_had_stood_still_are_corrected(cluster, client, has_master):
+    table = new_table(client)
+    cluster.kill(*cluster.tservers)
+    if not has_master:
+        cluster.partition(cluster.masters)
+    time.sleep(40)
+    for server in cluster.tservers:
+        server.host.set_clock_error(-40)
+    cluster.restart(*cluster.tservers, wait=False)
+    time.sleep(6)
+    for server in cluster.tservers:
+        server.host.set_clock_error(0)
+    assert_dated(client, table, 1, 0)
