@@ -49,6 +49,7 @@ class SpaceMonitor:
         self._flags, self._wal_root = flags, wal_root
         self._directories: Sequence[DataDirectory] = ()
         self._spaces: dict[Path, DiskSpace] = {}
+        self._reported: set[Path] = set()       # the data directories whose failure was logged
         self._interval_s = _INTERVAL_MIN_S
         self._watchers: list[Callable[[], None]] = []
         self._due = asyncio.Event()
@@ -80,6 +81,7 @@ class SpaceMonitor:
     async def start(self, directories: Sequence[DataDirectory], retry_deletions: Callable[[], None]) -> None:
         """Returns after the first measurement. `retry_deletions` may block; it is called before each later one."""
         self._directories = directories
+        self._reported = {directory.path for directory in directories if directory.failure is not None}
         self._spaces = await in_thread(self._measure)
         self._flags.watch(self._apply_flags)
         self._task = start_task(self._run(retry_deletions))
@@ -116,7 +118,12 @@ class SpaceMonitor:
         spaces = {path: space for path in paths if (space := disk_space(path)).capacity_bytes}
         for directory in self._directories:
             if directory.failure is None and directory.path not in spaces:
-                _fail_if_lost(directory)
+                with contextlib.suppress(KuduStorageError):     # New blocks avoid it, so no write need notice its loss.
+                    directory.check_place()
+            if directory.failure is not None and directory.path not in self._reported:      # whoever has noticed it
+                self._reported.add(directory.path)
+                _log.error("a data directory has failed and will not be used; replicas that need it will fail: %s",
+                           directory.failure)
         return spaces
 
     def _evaluate(self) -> None:
@@ -144,15 +151,6 @@ class SpaceMonitor:
             wal.usable_bytes(flags["fs_wal_dir_reserved_bytes"]) - flags["log_segment_size_mb"] * MIB
         return wal_left_bytes, max((space.usable_bytes(flags["fs_data_dirs_reserved_bytes"])
                                     for space in data.values()), default=_NO_LIMIT)
-
-
-def _fail_if_lost(directory: DataDirectory) -> None:
-    """New blocks avoid a directory whose free space is unknown, so no write would notice that it is gone."""
-    with contextlib.suppress(KuduStorageError):
-        directory.check_place()
-    if directory.failure is not None:
-        _log.error("a data directory has failed and will not be used; replicas that need it will fail: %s",
-                   directory.failure)
 
 
 def _fraction_of(left_bytes: int) -> int:

@@ -14,6 +14,7 @@ from support.waiting import in_loop, until
 
 from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout
 from consensus.replica.outcome_file import ERRORS_STORED_MAX
+from kudu_storage.errors import ReplicaClosed
 
 pytestmark = pytest.mark.simulated
 A_WHILE_S = 10 * TIMING.heartbeat_us / 1e6      # of simulated time
@@ -303,6 +304,9 @@ async def test_the_file_and_the_responses_have_the_form_that_release_0_5_reads(t
         b._transport.on_compare = respond_as_old
         response = await a._comparison.respond(json.dumps(["b", 0, {}, [2, 2, True]]).encode())
         assert json.loads(response)[3:] == [[2, 2, [2], ["FormerName"]]]
+        await group.stop("b")       # Its own name for the error is not known now, and another would stop it.
+        with pytest.raises(ReplicaClosed, match="cannot ask b"):
+            await a._comparison.respond(json.dumps(["b", 0, {}, [2, 2, True]]).encode())
     stored = json.loads((tmp_path / record_of(a)).read_text())
     assert not any(stored.pop("versions").values())
     assert stored == {"outcomes": [2, 2, [2], ["ValueError"]], "agreed_index": 2, "is_open": False, "diverged_index": 0}

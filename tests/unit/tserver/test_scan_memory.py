@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import threading
 from types import SimpleNamespace
 
@@ -68,6 +69,7 @@ def test_a_scanner_counts_with_what_malloc_has_given_it(wide, fields, size_bytes
                 await caller.ask("Scan", scan_of(wide, size_bytes, **fields))
                 await asyncio.gather(*(one.ahead for one in served.service.open_scanners() if one.ahead))
                 await caller.verdict("ScannerKeepAlive", {"scanner_id": b""})       # the loop runs their callbacks
+                gc.collect()        # Otherwise the garbage of earlier tests may be freed between the two counts.
                 buffer_pool.drop_all()
                 return allocated_bytes(), served.service.memory_bytes
 
