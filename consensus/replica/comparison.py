@@ -549,7 +549,7 @@ class Comparison:
         elif index <= self._opened_index and None in awaited:
             return 0        # That voter may know of an agreement that a crash has made the others forget.
         elif awaited and (until := own.part(index, until).last_before_suspect()) < index:
-            return 0        # That voter may have succeeded (outcomes.V3).
+            return 0        # That voter may have succeeded (replica/outcomes.V3).
         votes = resolve(cast := votes)
         if (winner := verdict_of(votes.values(), silent_count)) is not None:
             return until if not differ(outcome, winner) else \

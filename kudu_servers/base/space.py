@@ -120,7 +120,7 @@ class SpaceMonitor:
             if directory.failure is None and directory.path not in spaces:
                 with contextlib.suppress(KuduStorageError):     # New blocks avoid it, so no write need notice its loss.
                     directory.check_place()
-            if directory.failure is not None and directory.path not in self._reported:      # whoever has noticed it
+            if directory.failure is not None and directory.path not in self._reported:
                 self._reported.add(directory.path)
                 _log.error("a data directory has failed and will not be used; replicas that need it will fail: %s",
                            directory.failure)
