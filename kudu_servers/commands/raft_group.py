@@ -98,7 +98,7 @@ def status(client: ReplicaClient, timeout: float, as_json: bool) -> None:
             if one.problem:
                 click.echo(f"Member {one.name} has a problem: {one.problem}")
             for path in one.set_aside:
-                click.echo(f"Member {one.name} keeps the files that a repair has replaced in {path}")
+                click.echo(f"Member {one.name} has set corrupt or torn files aside in {path}")
         click.echo("The group has no leader." if found.leader is None else f"The leader is {found.leader}.")
     if found.is_healthy and found.probe_index is None:
         click.echo("warning: the leader runs release 0.5.0, so it was not tested whether the group commits", err=True)

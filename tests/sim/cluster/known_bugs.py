@@ -83,7 +83,7 @@ _bug("refused_after_clock_fix", "A server that once started with its clock ahead
      ("kudu_servers/master/state/tservers.py", "instance_seqno and not before.is_doubtful:", "instance_seqno:"),
      ("kudu_servers/tserver/server.py", "if base.clock.is_held_back():", "if False:"))
 _bug("future_timestamps", "A server with its clock ahead gives clients timestamps that all other servers refuse.",
-     ("kudu_servers/tserver/clock_check.py", "self._clock.hold_back(", "abs("),
+     ("kudu_servers/tserver/clock_check.py", "self._clock.hold_back(latest_us", "abs(latest_us"),
      (f"{_CLIENT}/propagation.py", "if ahead_us <= AHEAD_US_MAX // 2:", "if True:"))
 _bug("signed_timestamps", "Replicas refuse each other's timestamps from May 2041 on.",
      ("consensus/transport/extras.py", "= 2**64 - 2**48", "= 2**63 - 1"))
