@@ -34,17 +34,7 @@ from consensus.member.member import Member
 from consensus.raft.quorum import majority_size
 from consensus.replica import outcome_file
 from consensus.replica.outcome_file import ERRORS_STORED_MAX, MALFORMED, Stored, read_stored, write_stored
-from consensus.replica.outcomes import (
-    SUCCESS,
-    SUSPECT,
-    UNKNOWN,
-    Outcomes,
-    differ,
-    may_differ,
-    outcome_text,
-    resolve,
-    verdict_of,
-)
+from consensus.replica.outcomes import SUCCESS, UNKNOWN, Outcomes, differ, may_differ, outcome_text, resolve, verdict_of
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.versions import Uses, Versions, uses_from_plain
@@ -548,12 +538,10 @@ class Comparison:
             until = min(until, *(self._peers[name].agreed_index or 0 for name in finals))
         elif index <= self._opened_index and None in awaited:
             return 0        # That voter may know of an agreement that a crash has made the others forget.
-        elif awaited and (until := own.part(index, until).last_before_suspect()) < index:
-            return 0        # That voter may have succeeded (replica/outcomes.V3).
-        votes = resolve(cast := votes)
+        votes = resolve(votes)
         if (winner := verdict_of(votes.values(), silent_count)) is not None:
             return until if not differ(outcome, winner) else \
-                self._diverge(index, {name: vote for name, vote in votes.items() if not differ(cast[name], winner)})
+                self._diverge(index, {name: vote for name, vote in votes.items() if not differ(vote, winner)})
         if any(differ(outcome, vote) for vote in votes.values()):
             self._doubt(index)
             return 0
@@ -569,8 +557,7 @@ class Comparison:
         """Stop this member, and return 0. Without `winners` it differs from its own earlier run."""
         self._diverged_index, self.agreed_index = index, index - 1
         own = f"operation {index} {outcome_text(self._own.at(index))}"
-        advice = _FIRST_STATE if index == 1 else \
-            f"remove the cause, then {'start this member again' if SUSPECT in self._own.at(index) else _RESTORE}"
+        advice = _FIRST_STATE if index == 1 else f"remove the cause, then {_RESTORE}"
         if winners:
             other = f"{outcome_text(next(iter(winners.values())))} on {' and '.join(winners)}"
             self._earlier, self.versions.uses = self._earlier.part(0, index - 1), self.versions.uses_until(index - 1)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
+TERM_JUMP_MIN: Final = 10_000       # Elections alone do not put a term so far ahead of all peers.
 _ELECTIONS_MISSED_MAX: Final = 1 << 20      # assumed if the clock is behind the known term
 
 

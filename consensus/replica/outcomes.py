@@ -5,7 +5,6 @@ An outcome is SUCCESS or an `error_outcome()`. Only the errors are listed, so a 
 V1  The voters decide between success and failure, and then between the fingerprints of those errors that have one. The
     most votes win. In a tie a success wins, and then the first fingerprint.
 V2  Nothing is decided that the silent voters could still change.
-V3  An error raised while handling one of the machine loses against any success: disks often fill up together.
 """
 from __future__ import annotations
 
@@ -16,19 +15,16 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from consensus.replica.apply_errors import is_suspect
-
 SUCCESS: Final = ""
 UNKNOWN: Final = "?"        # A state on disk has stored the operation's index, but may have raised afterwards.
 ROLLED_BACK: Final = "\t-"  # It ends an error after which a state on disk did not have the operation's index.
-SUSPECT: Final = "\t!"      # It follows the fingerprint of an error of V3.
 _STATE_HASH: Final = "#"
 
 
 def error_outcome(error: BaseException, fingerprint: object) -> str:
     """The class is only for messages and for release 0.5.0. The fingerprint is hashed, since it may have user data."""
     digest = "" if fingerprint is None else hashlib.sha256(ascii(fingerprint).encode()).hexdigest()[:12]
-    return f"{type(error).__name__}\t{digest}{SUSPECT if is_suspect(error) else ''}"
+    return f"{type(error).__name__}\t{digest}"
 
 
 def name_of(outcome: str) -> str:
@@ -115,9 +111,6 @@ class Outcomes:
         unequal = {*zip(mine.indexes, mine.errors, strict=True)} ^ {*zip(theirs.indexes, theirs.errors, strict=True)}
         return next((index for index, _ in sorted(unequal) if test(mine.at(index), theirs.at(index))), None)
 
-    def last_before_suspect(self) -> int:
-        return next((at - 1 for at, its in zip(self.indexes, self.errors, strict=True) if SUSPECT in its), self.last)
-
     def rolled_back(self) -> dict[int, str]:
         return {at: error for at, error in zip(self.indexes, self.errors, strict=True) if error.endswith(ROLLED_BACK)}
 
@@ -131,8 +124,6 @@ class Outcomes:
 
 def resolve(votes: dict[str, str]) -> dict[str, str]:
     """Count UNKNOWN as a success, or leave it out if other members may have stored the index with their errors."""
-    if SUCCESS in votes.values():       # V3
-        votes = {name: SUCCESS if SUSPECT in its else its for name, its in votes.items()}
     abstains = any(vote not in (SUCCESS, UNKNOWN) and not vote.endswith(ROLLED_BACK) for vote in votes.values())
     return {name: SUCCESS if its == UNKNOWN else its for name, its in votes.items() if its != UNKNOWN or not abstains}
 

@@ -5,8 +5,8 @@ time. After an unsafe config change, the removed members may even be a majority 
 replica asks its peers for their committed configs: all of them when it starts and while it has no leader, and as a
 leader those that do not follow it. Runs in the replica's event loop.
 
-A leader has all configs that were committed in earlier terms. If its own is no later than such a one, it was forced on
-a log that lagged, and counts as the newer.
+A config that was forced on a lagging log can have a lower index than those that it replaces. Its leader is known by
+the jump of its term (fencing.py), which an old copy of a member's directory lacks.
 """
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from consensus.member.metadata import make_directory
 from consensus.raft.configuration import Config
 from consensus.raft.inputs import Removed
 from consensus.raft.origin import Origin
+from consensus.replica.fencing import TERM_JUMP_MIN
 from kudu_storage.background.blocking import to_the_end
 from kudu_storage.errors import CorruptionError, DiskError
 from kudu_storage.fs import Disk
@@ -102,8 +103,8 @@ class RemovalWatch:
             if (response := await config_of(peer, member.raft.state.origin)) is not None:
                 (config, term), state = response, member.raft.state
                 own_index, terms = state.configs.committed.opid_index, state.terms
-                is_forced = config.opid_index <= own_index and config.peer(self._me) is None \
-                    and 0 < terms.term_at(max(own_index, terms.base.index)) < term and state.is_voter()
+                is_forced = config.opid_index <= own_index and config.peer(self._me) is None and state.is_voter() \
+                    and 0 < terms.term_at(max(own_index, terms.base.index)) <= term - TERM_JUMP_MIN
                 found.append(replace(config, opid_index=state.configs.active.opid_index + 1) if is_forced else config)
                 # A voter cannot wait for silent peers, because an election may be over by then.
                 if member is self._running() and member.raft.state.is_voter() and self._removal is None:

@@ -281,6 +281,8 @@ class MachineApplier(ApplierBase):
                                     f"error was lost when the member restarted")
         try:
             version = operator.index(self._users_machine.version_needed(op.payload)) if self._unused else 0
+            if not version and self._witness is not None:
+                self._witness.versions.has_zero = True
         except Exception:       # Code without versions has accepted this operation.
             version = 0
         if version in self._unused and version not in self._new_versions.values():

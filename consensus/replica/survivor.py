@@ -25,6 +25,7 @@ from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.protos import pb
 from kudu_storage.wal.fill.acknowledged import former_end
+from kudu_storage.wal.fill.torn_tail import torn_tail
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.reader import list_segments
 
@@ -58,7 +59,8 @@ class Survivor:
             with Log.open(wal, read_only=True) as log:
                 if log.last.index and log.last >= self.last:
                     self.last, self.last_timestamp = log.last, log.get(log.last.index).timestamp
-        floor = max(self.origin.vote_floor, former_end(wal))
+        tail = torn_tail(wal, was_synced=False) if is_dir(wal) else None
+        floor = max(self.origin.vote_floor, former_end(wal), MINIMUM_OPID if tail is None else tail.end)
         self.lacks_acknowledged = floor > self.last
         self.was_shortened = self.lacks_acknowledged and bool(self.origin.lost_term or floor > self.origin.vote_floor)
         if not self.last.index:

@@ -41,6 +41,7 @@ class Versions:
         self.known = {me: self.own}
         self.uses: Uses = {}
         self.first = self.previous = 0      # this member's, at its first start and in its last run
+        self.has_zero = False               # An operation has needed version 0, so 1 is not that of the old ones.
         self._first_hand = {me}
 
     def learn(self, versions: Mapping[str, int], uses: Uses, speaker: str | None = None) -> bool:
@@ -62,7 +63,7 @@ class Versions:
             self.learn({}, {version: Use(min(floor, self.previous) if is_replayed else floor, index)})
 
     def is_settled(self, version: int) -> bool:
-        return version in self.uses and version in (1, self.uses[version].floor)
+        return version in self.uses and (self.uses[version].floor == version or (version == 1 and not self.has_zero))
 
     def uses_until(self, index: int) -> Uses:
         return {version: use for version, use in self.uses.items() if use.op_index <= index}

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import json
 import shutil
 
@@ -205,42 +204,6 @@ async def test_another_class_of_error_is_a_divergence_only_between_fingerprints(
             await all_ready(group)
 
 
-def wrapping(kind):
-    class Wrapping(kind):
-        is_full = False
-
-        async def apply(self, op):
-            try:
-                if self.is_full:
-                    raise OSError(errno.ENOSPC, "full")
-            except OSError:
-                raise KeyError("cannot store it")       # noqa: B904
-            await asyncio.sleep(A_WHILE_S / 2)      # The errors reach each other first.
-            return super().apply(op)
-
-    return Wrapping
-
-
-@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
-@in_loop
-async def test_full_disks_of_a_majority_do_not_outvote_a_success(tmp_path, kind):
-    async with Members(tmp_path, kind=wrapping(kind)) as group:
-        leader = await group.leader()
-        full = [replica for replica in group.replicas.values() if replica is not leader]
-        for replica in full:
-            replica.machine.is_full = True
-        assert await leader.propose(b"x") == 1
-        await until(lambda: all("then start this member again" in str(replica.failure) for replica in full))
-        await asyncio.gather(*map(group.stop, "abc"))
-        await asyncio.gather(*[group.start(replica.name) for replica in full])
-        assert await (await group.leader()).propose(b"y") == 2
-        for replica in group.replicas.values():
-            await replica.ready()
-            replica.machine.is_full = True
-        await reject(await group.leader(), b"over a quota, while a voter is down")
-        await all_ready(group)
-
-
 class Seeded(Odd):
     def state_hash(self):
         return repr(self.values)
@@ -366,6 +329,18 @@ async def test_a_version_that_was_first_met_in_a_replay_sets_its_floor_at_its_ne
         await group.stop("a")
         with pytest.raises(StateDiverged, match="from code version 1 to 2"):
             await group.start("a", sm=versioned(1)())
+
+
+@in_loop
+async def test_version_1_sets_a_floor_after_a_replay_if_the_old_operations_have_version_0(tmp_path):
+    async with Members(tmp_path, "a") as group:
+        await (await group.leader()).propose_many([b"0", b"1"])
+        await group.stop("a")
+        await group.start("a", sm=versioned(1)())
+        await (await group.leader()).propose(b"1")
+        await group.stop("a")
+        with pytest.raises(StateDiverged, match="from code version 0 to 1"):
+            await group.start("a")
 
 
 @in_loop

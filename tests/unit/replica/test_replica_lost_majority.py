@@ -30,6 +30,11 @@ def recover(directory, *options, run=succeeds):
     return asyncio.to_thread(run, "raft", "recover", str(directory), *map(str, options))
 
 
+def copy_running(directory, target):
+    """Leave out the files that a running member replaces in the background."""
+    shutil.copytree(directory, target, ignore=shutil.ignore_patterns("outcomes", "*newsegment*"))
+
+
 def files_of(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
@@ -203,3 +208,37 @@ async def test_a_log_that_a_repair_has_shortened_is_recovered_only_by_force_and_
         await recover(tmp_path / "a", "--force")
         await group.start("a")
         assert await (await group.leader()).propose(b"x") == await group.replicas["a"].query() == 1
+
+
+@in_loop
+async def test_an_old_copy_of_the_founder_does_not_pass_for_a_recovery(tmp_path):
+    group = Operated(tmp_path)
+    a = await group.start("a", peers={"a": group.peers["a"]})
+    await (await group.leader()).propose(b"x")
+    copy_running(tmp_path / "a", tmp_path / "alone")
+    for name in "bc":
+        await group.start(name, join=True)
+        await a.change_config(add={name: group.peers[name]})
+        await until(lambda: len(a.status().config.voters) == len(group.replicas))
+    await a.propose(b"y")
+    await group.stop("a")
+    shutil.rmtree(tmp_path / "a")
+    (tmp_path / "alone").rename(tmp_path / "a")
+    await group.start("a")
+    await asyncio.sleep(4)      # of simulated time
+    await group.stop("a")
+    assert await (await group.leader()).query() == 2
+    await group.__aexit__()
+
+
+@in_loop
+async def test_a_log_with_a_hole_in_its_unsynced_tail_is_recovered_only_by_force(tmp_path):
+    async with Operated(tmp_path, durability="os", segment_size="64KiB") as group:
+        for seed in range(6):
+            await (await group.leader()).propose(random.Random(seed).randbytes(1500).hex().encode())
+            await group.level()
+        copy_running(tmp_path / "a", tmp_path / "crashed")
+    (segment,) = tmp_path.glob("crashed/wals/*/wal-*")
+    (data := bytearray(segment.read_bytes()))[4096:8192] = bytes(4096)
+    segment.write_bytes(data)
+    assert "lost a part of its log" in await recover(tmp_path / "crashed", run=refusal)
