@@ -30,7 +30,6 @@ from kudu_storage.rpc.core.framing import Method
 _GET_LAST: Final = Method(CONSENSUS, "GetLastOpId")
 _INTERVAL_S: Final = 1.0
 _TIMEOUT_S: Final = 3.0
-_HAS_NO_LOG: Final = (TabletError.TABLET_NOT_FOUND, TabletError.WRONG_SERVER_UUID)
 
 
 async def reachable_floor(shared: Shared, tablet: ReplicatedTablet) -> OpId | None:
@@ -66,5 +65,6 @@ async def _log_end(shared: Shared, uuid: str, tablet_id: str) -> OpId | None:
     except (RpcError, BadFrame):
         return None
     if response.HasField("error"):      # A replica with a corrupt log is "not found" too (G3).
-        return MINIMUM_OPID if response.error.code in _HAS_NO_LOG and not _is_synced(shared) else None
+        # Another server at the peer's address says nothing: the peer's disk may only be unmounted.
+        return MINIMUM_OPID if response.error.code == TabletError.TABLET_NOT_FOUND and not _is_synced(shared) else None
     return OpId(response.opid.term, response.opid.index)

@@ -251,7 +251,7 @@ def test_automatic_gc_follows_the_consumer_survives_errors_and_ends_with_its_log
     fill(log, 100)
     disk.fail("unlink", 1, errno.EIO)
     commit_up_to(log, 50)
-    wait_until(lambda: log.first_index > 30)
+    wait_until(lambda: log.first_index > 30 and "automatic log GC failed" in caplog.text)     # Another thread logs it.
     assert log.first_index <= 51 and caplog.text.count("automatic log GC failed") == 1
     caplog.clear()
     gone, log = weakref.ref(log), None

@@ -155,3 +155,18 @@ def test_only_unsynced_entries_in_a_corrupt_log_are_given_up_and_its_files_are_k
         write(cluster, [0])
         wait_healthy(cluster)
         assert len(copies(corrupt, tablet)) == 1
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster()], ids=["unsynced"])
+def test_a_voter_that_starts_before_its_disk_is_mounted_is_awaited(cluster, client):
+    tablet, intact, lagging, faulty = stopped_with_one_behind(cluster, client)
+    spoil(faulty, tablet)
+    unmounted = intact.folder.rename(intact.folder.with_name("unmounted"))
+    intact.folder.mkdir()
+    cluster.restart(intact, lagging, faulty, wait=False)
+    time.sleep(12)
+    cluster.kill(intact)
+    intact.folder.rename(intact.folder.with_name("empty"))
+    unmounted.rename(intact.folder)
+    cluster.restart(intact, wait=False)
+    wait_for_rows([lagging, faulty], tablet, 30)
