@@ -23,6 +23,8 @@ from importlib.util import cache_from_source
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
 import kudu_storage
 from sim.mutations import MUTATIONS, Mutation
 
@@ -146,13 +148,14 @@ def by_scenario(mutation: Mutation, into: Path) -> str | None:
 
 
 def by_test(mutation: Mutation, into: Path) -> str | None:
-    """The first test that fails."""
-    done = _run(into, "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml"),
-                "--rootdir", str(ROOT), "--all-cases", *(str(ROOT / name) for name in mutation.tests.split()))
-    if not done.returncode:
-        return None
-    failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
-    return failed[1] if failed else _last_line(done)
+    """The first test that fails, in the first tier or else in the full one."""
+    for tier in "--all-cases", "--full":
+        done = _run(into, "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml"),
+                    "--rootdir", str(ROOT), tier, *(str(ROOT / name) for name in mutation.tests.split()))
+        if done.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
+            failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
+            return failed[1] if failed else _last_line(done)
+    return None
 
 
 def by_seed(mutation: Mutation, into: Path, count: int) -> str | None:
