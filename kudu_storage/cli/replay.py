@@ -126,6 +126,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         run = _Run(options, rows is not None, report or "text", quiet, has_data_dirs=bool(fs_data_dirs),
                    err=to_stdout)
         if rebuild_out is not None:
+            from kudu_storage.replay.output_directory import SourcePermissions
             from kudu_storage.replay.rebuilding import Rebuilding, require_keys
 
             require_keys(tablets[0], given_provider())
@@ -135,6 +136,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
                 run.rebuilding.check(tablets)
             except InvalidArgument as error:
                 raise click.UsageError(error.detail) from None
+            stack.enter_context(run.rebuilding.writing(SourcePermissions.of(tablets, rebuild_out)))
         require_log_key(tablets[0].log_dir or tablets[0].wal_dir)
         if rows is not None:
             _one_table(tablets)

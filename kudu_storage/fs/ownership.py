@@ -30,7 +30,7 @@ def check_owner(roots: ServerRoots) -> None:
     for root in all_roots(roots):
         with suppress(OSError):     # opening the directory reports that
             directory = next(path for path in (root, *root.parents) if exists(path))
-            _refuse_root(directory, _intended_owner(directory) if is_new else (root / INSTANCE).stat().st_uid)
+            _refuse_root(directory, intended_owner(directory) if is_new else (root / INSTANCE).stat().st_uid)
 
 
 def check_owner_of(path: Path) -> None:
@@ -49,7 +49,7 @@ def _refuse_root(directory: Path, owner: int) -> None:
                                         "server as root from now on, chown -R root its directories")
 
 
-def _intended_owner(directory: Path) -> int:
+def intended_owner(directory: Path) -> int:
     """Return the service user for whom a directory was prepared, or 0.
 
     A person's directory does not count, because a container's root usually gets its volumes from one.

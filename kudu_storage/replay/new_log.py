@@ -1,6 +1,6 @@
 """Rebuilds a log of plain entries, as of any time, from a backup and the segments that continue it.
 
-G1  The new log has the same id, indexes and timestamps. It is written under a hidden name, verified, and then renamed.
+G1  The new log has the same id, indexes and timestamps.
 G2  Its consumers are at their positions in the backup, or at the log's end if that is earlier. So they get the entries
     since the backup again, and miss none.
 G3  Encrypted segments are written under new file keys (files/encryption.E1) and one server key, whichever they had.
@@ -10,8 +10,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import shutil
-import tempfile
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -26,12 +24,11 @@ from kudu_storage.errors import (
     CorruptionError,
     InvalidArgument,
     MissingOperations,
-    NotFound,
 )
 from kudu_storage.fs.files.key_providers import WrappedKey
-from kudu_storage.fs.files.layout import TEMPORARY_INFIX, WALS, TabletFiles
-from kudu_storage.fs.files.presence import exists, is_dir
+from kudu_storage.fs.files.layout import WALS, TabletFiles
 from kudu_storage.protos import pb
+from kudu_storage.replay.output_directory import OutputDirectory
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
@@ -63,26 +60,22 @@ def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
     return False
 
 
-def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at: int | None, key: WrappedKey | None,
-                check_end: Callable[[int], None], on_segment: Callable[[int, int], None]) -> NewLog:
+def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirectory, *, at: int | None,
+                key: WrappedKey | None, check_end: Callable[[int], None], on_segment: Callable[[int, int], None]
+                ) -> NewLog:
     """Durably write segments as a log in `out`, without the entries from `at` on.
 
     `check_end` gets the timestamp of their last entry, and raises if that is too early.
 
     Raises:
-        InvalidArgument, NotFound: `out` is not empty, or its parent does not exist.
+        InvalidArgument: `out` holds tablets.
         MissingOperations: The log has no entry before `at`.
         CorruptionError, DiskError: Nothing is left in `out`.
     """
-    out, disk = out.resolve(), Disk()
-    if not is_dir(out.parent):
-        raise NotFound("no such directory", path=str(out.parent))
-    if exists(out) and (not is_dir(out) or any(out.iterdir())):
-        raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=str(out))
-    staging = tempfile.mkdtemp(prefix=f".{out.name[:100]}{TEMPORARY_INFIX}.", dir=out.parent)
+    if out.is_in_place:
+        raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=out.path)
+    staging, disk = str(out.root), Disk()
     try:
-        shutil.copymode(out if exists(out) else backup, staging)
-        os.chmod(staging, os.stat(staging).st_mode | 0o700)
         if key is not None:
             store_log_key(staging, key, disk)
         is_alone = all(Path(file.path).parent == backup for file in segments)
@@ -94,17 +87,12 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: Path, *, at:
                 on_segment(number, len(members))
         for name, position in consumer_files(str(backup)).items():
             NumberFile(consumer_path(staging, name)).write(position.number, disk)
-        done = _cut_and_verify(staging, str(out), at, check_end)
-        disk.rename(staging, str(out))
-        disk.sync_dir(str(out.parent))
-        return done
+        return _cut_and_verify(staging, out.path, at, check_end)
     except CorruptionError as error:
         if error.path is not None and error.path.startswith(staging):
             sources = {os.path.basename(file.path): file.path for file in segments}
             error.path = sources.get(os.path.basename(error.path), str(backup))
         raise
-    finally:
-        shutil.rmtree(staging, ignore_errors=True)
 
 
 def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callable[[int], None]) -> NewLog:

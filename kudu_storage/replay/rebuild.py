@@ -94,10 +94,12 @@ class Writing:
     Attributes:
         key: The server key of a new file system, or None for no encryption. An existing one must then be encrypted.
         on_rowset: Called with the number of each rowset that is begun.
+        on_tablet: Called with the tablet's id before its first file is written.
     """
 
     key: WrappedKey | None
     on_rowset: Callable[[int], None] = lambda _: None
+    on_tablet: Callable[[str], None] = lambda _: None
 
     @classmethod
     def like(cls, files: TabletFiles) -> Writing:
@@ -140,6 +142,7 @@ def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uui
     """
     disk, tablet_id = Disk() if disk is None else disk, superblock.tablet_id
     roots = _roots(out, tablet_id, uuid, writing.key, disk)
+    writing.on_tablet(tablet_id)
     with contextlib.closing(_writable_blocks(roots, disk)) as new_blocks, _undone_on_failure(roots, tablet_id):
         rowsets, rowset_blocks = _write_rowsets(superblock, recovered, blocks, new_blocks, writing, snapshot)
         write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, consensus, disk=disk)

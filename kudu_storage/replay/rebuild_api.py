@@ -16,6 +16,7 @@ from kudu_storage.fs.files.key_providers import ClusterKey, provider_of
 from kudu_storage.fs.files.server_keys import offered
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.replay.log_replay import ReplayOptions
+from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult, other_logs_note, require_keys
 
@@ -84,6 +85,7 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         rebuilding.check(tablets)
         roots = server_roots(source, fs_data_dirs).data_roots if fs_data_dirs else data_roots_in(tablets)
         blocks = stack.enter_context(closing(open_block_manager(roots, read_only=True))) if roots else None
+        stack.enter_context(rebuilding.writing(SourcePermissions.of(tablets, out)))
         archived = None if archive is None else stack.enter_context(rebuilding.open_archive(archive))
         try:
             results = [rebuilding.one(files, blocks, options.continued(files, archived)) for files in tablets]

@@ -29,6 +29,7 @@ from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.new_log import is_plain_log, rebuild_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
+from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, remove_rebuilt
 from kudu_storage.replay.recovered_rows import settled_rows
@@ -87,6 +88,21 @@ class Rebuilding:
     progress: Callable[[RebuildProgress], None] = lambda _: None
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
     _tablet_ids: list[str] = field(default_factory=list)            # of the tablets that were written
+    _has_log: bool = False
+    output: OutputDirectory = field(init=False)                     # within writing()
+
+    @contextlib.contextmanager
+    def writing(self, allowed: SourcePermissions) -> Iterator[None]:
+        """Lock `out`, which at the end of the block gets what was rebuilt and not undone. Raises as open_output()."""
+        with open_output(self.out, allowed) as self.output:
+            try:
+                yield
+            except KuduStorageError:
+                if self._tablet_ids:
+                    self.output.publish()
+                raise
+            if self._tablet_ids or self._has_log:
+                self.output.publish()
 
     def check(self, tablets: Sequence[TabletFiles]) -> None:
         """Raise InvalidArgument if the options do not fit these replicas."""
@@ -105,8 +121,7 @@ class Rebuilding:
 
     def open_archive(self, location: str | os.PathLike[str]) -> Archive:
         """Open an archive, whose downloads need space beside the output. Raises as Archive."""
-        parent = self.out.absolute().parent
-        return Archive(location, scratch_parent=parent if os.access(parent, os.W_OK) else None,
+        return Archive(location, scratch_parent=self.output.scratch,
                        on_download=lambda done, total: self.progress(RebuildProgress("fetching", done, total)))
 
     def one(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions,
@@ -117,6 +132,7 @@ class Rebuilding:
         writer keeps changing it, and the errors of writing.
         """
         if (log := self._as_log(files, options)) is not None:
+            self._has_log = True
             return log
         tries = Attempts(files.wal_dir)
         while True:
@@ -138,7 +154,7 @@ class Rebuilding:
     def undo(self) -> None:
         """Remove the tablets that one() has written, so that no program starts with only some of its tables."""
         for tablet_id in self._tablet_ids:
-            remove_rebuilt(self.out, tablet_id)
+            remove_rebuilt(self.output.root, tablet_id)
         self._tablet_ids.clear()
 
     def _as_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult | None:
@@ -157,7 +173,7 @@ class Rebuilding:
             _require_no_problem(report, files)
             self._require_time(report, files)
 
-        new = rebuild_log(files.wal_dir, segments, self.out, at=options.at, check_end=check_end,
+        new = rebuild_log(files.wal_dir, segments, self.output, at=options.at, check_end=check_end,
                           key=self._writing(files, options).key,
                           on_segment=lambda done, total: self.progress(RebuildProgress("writing", done, total)))
         return _result(report, new.path, None, None, len(new.indexes), [
@@ -182,9 +198,9 @@ class Rebuilding:
             return self._as_itself(files, result, writing)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
-        new = write_new_tablet(files, found, self.out, options, writing, table_name=self.table_name,
+        new = write_new_tablet(files, found, self.output.root, options, writing, table_name=self.table_name,
                                table_id=self._table_ids.setdefault(_table_of(files), secrets.token_hex(16)))
-        done = new.rebuilt
+        done = replace(new.rebuilt, path=self.output.path)
         return _result(report, done.path, done.tablet_id, new.table_name, new.rows, [
             f"rebuilt in {done.path} (server {done.server_uuid}) as the new tablet {done.tablet_id} of table "
             f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes",
@@ -197,7 +213,7 @@ class Rebuilding:
             archived = key_for_reading(os.path.dirname(options.continuation.files[-1].path))
             key = archived and archived.wrapped
         return Writing(self.new_keys.generate() if self.new_keys and key else key,
-                       lambda number: self.progress(RebuildProgress("writing", number, 0)))
+                       lambda number: self.progress(RebuildProgress("writing", number, 0)), self.output.note_tablet)
 
     def _require_time(self, report: ReplayReport, files: TabletFiles) -> None:
         outside = report.time_note()
@@ -211,7 +227,8 @@ class Rebuilding:
         assert result.tablet is not None
         expected = digest_of(result)
         blocks, result.tablet = result.tablet.block_manager, None       # Its memory goes before the second replay.
-        done = rebuild_checked(files, self.out, expected, blocks=blocks, uuid=self.uuid, writing=writing)
+        done = rebuild_checked(files, self.output.root, expected, blocks=blocks, uuid=self.uuid, writing=writing)
+        done = replace(done, path=self.output.path)
         after = f" and {done.pending} pending operations" if done.pending else ""
         return _result(report, done.path, done.tablet_id, report.table, report.rows, [
             f"rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; "

@@ -24,6 +24,7 @@ from kudu_storage.fs.blocks.directories import DATA
 from kudu_storage.fs.blocks.records import TYPE, Extent, align_up, create_record, delete_record, fold, gaps
 from kudu_storage.fs.files.encryption import FileCipher, content_offset, new_file, read_cipher
 from kudu_storage.fs.files.pb_container import container_bytes, read_container, record_bytes
+from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.wal.backup.destination import Destination
 from kudu_storage.wal.backup.transfer import Transfer
@@ -58,7 +59,7 @@ class BackupContainers:
         self._header = Extent(0, content_offset(destination.key))
         self._previous = {block_id: container for container in (self._reusable() if can_reuse else ())
                           for block_id in container.blocks}
-        self._containers: dict[_Container, os.stat_result] = {}     # each with the model for its permissions
+        self._containers: dict[_Container, Permissions] = {}     # each with the model for its permissions
         self._places: dict[int, _Container] = {}    # of the blocks that count
         self._writing = contextlib.ExitStack()
         self._open: tuple[_Container, int, FileCipher | None] | None = None
@@ -104,7 +105,7 @@ class BackupContainers:
                     block.read, block.length, fd, cipher, container.blocks[block.id].offset):
                 return None
         if container not in self._containers:
-            model = os.fstat(block.fd)
+            model = Permissions.of(block.fd)
             if not self._staged.link(old, self._path(container, DATA_SUFFIX), model):
                 for block_id in container.blocks:
                     self._previous.pop(block_id, None)
@@ -131,7 +132,7 @@ class BackupContainers:
         header, cipher = new_file(self._destination.key)
         container = _Container(uuid4().hex, end=len(header))
         path = self._path(container, DATA_SUFFIX)
-        self._containers[container] = model = os.fstat(block.fd)
+        self._containers[container] = model = Permissions.of(block.fd)
         fd = self._writing.enter_context(self._staged.new_file(path, model))
         self._staged.disk.write(fd, header, 0, path)
         self._open = container, fd, cipher

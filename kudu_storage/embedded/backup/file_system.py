@@ -39,9 +39,9 @@ from kudu_storage.fs.blocks.directories import (
 from kudu_storage.fs.file_system import all_roots, server_instance
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, TABLET_META, WALS, is_tablet_id
 from kudu_storage.fs.files.pb_container import container_bytes, serialize
+from kudu_storage.fs.files.permissions import Permissions, restrict
 from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.server_keys import find_key
-from kudu_storage.fs.files.staged_directory import restrict
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.local_replica.lifecycle import read_times
 from kudu_storage.local_replica.lifecycle.open_checks import check_group
@@ -76,7 +76,7 @@ def back_up_tablets(roots: ServerRoots, tablet_ids: Sequence[str], path: str | o
             containers.finish([block_id for tablet in tablets for block_id in block_ids(tablet.superblock)])
         for tablet in tablets:
             backup.write_metadata(tablet)
-        destination.publish(backup.verify(uuid, tablets, containers), tablets[0].superblock_path.stat())
+        destination.publish(backup.verify(uuid, tablets, containers), Permissions.of(tablets[0].superblock_path))
         containers.free_dead_space()
         newest = max((tablet.log for tablet in tablets), key=lambda log: log.timestamp)
         return BackupResult(destination.path, newest.last, newest.timestamp, transfer.copied_bytes,
@@ -151,19 +151,19 @@ class _TabletsBackup:
     def lay_out(self, instance: Path) -> BackupContainers:
         """Create the directories and the instance files."""
         roots, staged = self._roots, self._destination.staged
-        staged.begin(roots.wal_root.stat())
+        staged.begin(Permissions.of(roots.wal_root))
         for root in all_roots(roots):
             with contextlib.suppress(FileNotFoundError):
-                restrict(self._root, root.stat())
+                restrict(self._root, Permissions.reaching(root, seen_from=staged.path))
         self._destination.copy_instance(str(instance))
         for name, root in ((WALS, roots.wal_root), (TABLET_META, roots.metadata_root),
                            (CONSENSUS_META, roots.metadata_root)):
-            staged.make_dir(os.path.join(self._root, name), (root / name).stat())
+            staged.make_dir(os.path.join(self._root, name), Permissions.of(root / name))
         for tablet_id, copy in self.logs.items():
-            staged.make_dir(copy.directory, (roots.tablet(tablet_id).log_dir or roots.wal_root).stat())
+            staged.make_dir(copy.directory, Permissions.of(roots.tablet(tablet_id).log_dir or roots.wal_root))
         create_directories([Path(self._root)], [self._data_uuid], LOG, staged.disk)
-        staged.add_dir(os.path.join(self._root, DATA), self._data_path.stat())
-        restrict(os.path.join(self._root, DATA, INSTANCE_FILE), instance.stat())
+        staged.add_dir(os.path.join(self._root, DATA), Permissions.of(self._data_path))
+        restrict(os.path.join(self._root, DATA, INSTANCE_FILE), Permissions.of(instance))
         return BackupContainers(self._destination, self._transfer, _lock_root(self._destination, self._root),
                                 can_reuse=self._can_reuse)
 
@@ -221,7 +221,7 @@ class _TabletsBackup:
 
     def write_metadata(self, tablet: PinnedTablet) -> None:
         """Write a tablet's small files. Its blocks are now all in one data directory."""
-        tablet_id, model = tablet.superblock.tablet_id, tablet.superblock_path.stat()
+        tablet_id, model = tablet.superblock.tablet_id, Permissions.of(tablet.superblock_path)
         copy = self.logs[tablet_id]
         copy.write_positions(tablet.log, model)
         if tablet.read_time_bound:
@@ -240,7 +240,8 @@ class _TabletsBackup:
         for directory, message, source in ((CONSENSUS_META, tablet.consensus, tablet.consensus_path),
                                            (TABLET_META, superblock, tablet.superblock_path)):
             self._destination.write(os.path.join(self._root, directory, tablet_id),
-                                    container_bytes(message.DESCRIPTOR.full_name, [serialize(message)]), source.stat())
+                                    container_bytes(message.DESCRIPTOR.full_name, [serialize(message)]),
+                                    Permissions.of(source))
 
     def verify(self, uuid: str, tablets: Sequence[PinnedTablet], containers: BackupContainers) -> Manifest:
         """Check all that was written, and return the manifest. Raises CorruptionError."""

@@ -13,6 +13,7 @@ _ACL: Final = "system.posix_acl_access"
 _ACL_HEADER_BYTES: Final = 4
 _ACL_ENTRY: Final = struct.Struct("<HHI")       # a tag, permissions, and the id of a user or group
 _OWNING_USER, _OWNING_GROUP, _OTHERS = 0x01, 0x04, 0x20
+_NAMED_USER, _NAMED_GROUP = 0x02, 0x08
 _WRITE: Final = 2
 _READ: Final = 4
 
@@ -32,6 +33,17 @@ class Rights(NamedTuple):
         with contextlib.suppress(OSError):
             acl = os.getxattr(file, _ACL)
         return cls(found.st_uid, found.st_gid, found.st_mode, acl)
+
+    def granted_to_all(self) -> tuple[int, int]:
+        """Return the rwx bits that every member of the group has, and those that every other user has."""
+        mask = group = self.mode >> 3 & 0o7
+        others = self.mode & 0o7
+        for tag, permissions, _ in _ACL_ENTRY.iter_unpack(self.acl[_ACL_HEADER_BYTES:]):
+            if tag in (_OWNING_GROUP, _NAMED_USER):
+                group &= permissions
+            if tag in (_NAMED_GROUP, _NAMED_USER):
+                others &= permissions & mask
+        return group, others
 
     def extend_to_file(self, fd: int) -> None:
         """Let those who may write this directory read and write a file, as far as this process may grant that."""

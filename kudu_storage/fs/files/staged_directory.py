@@ -3,11 +3,17 @@
     PARENT/.NAME.kudu-storage.staging/lock    held by the one process that may replace PARENT/NAME
     PARENT/.NAME.kudu-storage.staging/new     the directory that is being built, and after an exchange the replaced one
     PARENT/.NAME.kudu-storage.staging/old     the replaced one, where the file system cannot exchange two names
+    PARENT/.NAME.kudu-storage.staging/scratch the builder's temporary files
+
+A directory that must stay, such as a mount point, is filled from NAME/.kudu-storage.staging instead. The file `moving`
+there lists the entries while they are moved.
 
 G1  The path holds the old directory or the complete new one. Without an atomic exchange it is missing for a moment, and
     after a crash in that moment the next run moves the old directory back.
 G2  All of the new directory is durable before it gets the path, and that is durable before the old one is removed.
 G3  No other user can read the new directory while it is built, and none of its modes is looser than that of its model.
+G4  Entries are moved in the caller's order, and the first and the last are durable in that order. Until the last has
+    moved, the next run takes the others back.
 """
 from __future__ import annotations
 
@@ -16,7 +22,7 @@ import errno
 import fcntl
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, Self
 
 from kudu_storage._native.base.disk import Disk
@@ -24,7 +30,10 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument
+from kudu_storage.fs.files.permissions import Permissions, restrict, set_mode
 
+INNER_STAGING: Final = ".kudu-storage.staging"
+_NAME_BYTES_MAX: Final = 255 - len(INNER_STAGING) - 1
 _CANNOT_EXCHANGE: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP})
 _LOCK_TRIES: Final = 10
 _log = get_logger("kudu_storage")
@@ -33,15 +42,17 @@ _log = get_logger("kudu_storage")
 def staging_path(path: str) -> str:
     """Return the hidden directory in which the next version of `path` is built."""
     parent, name = os.path.split(path)
-    return os.path.join(parent, f".{name}.kudu-storage.staging")
+    return os.path.join(parent, f".{os.fsdecode(os.fsencode(name)[:_NAME_BYTES_MAX])}{INNER_STAGING}")
 
 
 class StagedDirectory:
     """The next version of `path`, which is built in `new`. Use it in a `with` block. Raises DiskError or OSError."""
 
-    def __init__(self, path: str, disk: Disk) -> None:
-        self.path, self.disk = path, disk
-        self._staging = staging_path(path)
+    def __init__(self, path: str, disk: Disk, *, is_inside: bool = False) -> None:
+        self.path, self.disk, self.is_inside = path, disk, is_inside
+        self._staging = os.path.join(path, INNER_STAGING) if is_inside else staging_path(path)
+        self.scratch = os.path.join(self._staging, "scratch")
+        self._moving = os.path.join(self._staging, "moving")
         self.new = os.path.join(self._staging, "new")
         self._old = os.path.join(self._staging, "old")
         self._lock_path = os.path.join(self._staging, "lock")
@@ -67,25 +78,25 @@ class StagedDirectory:
             self._unlock()
 
     # -- building ------------------------------------------------------------------------------------------------------
-    def begin(self, model: os.stat_result) -> None:
+    def begin(self, model: Permissions) -> None:
         """Remove what an earlier run has left, and create `new`. The caller has checked that the path is its own."""
         self._remove_versions()
         self.make_dir(self.new, model)
         if os.path.exists(self.path):
-            restrict(self.new, os.stat(self.path))
+            restrict(self.new, Permissions.of(self.path))
 
-    def make_dir(self, path: str, model: os.stat_result) -> None:
+    def make_dir(self, path: str, model: Permissions) -> None:
         """Create a directory of the new version."""
         self.disk.make_dir(path)
         self.add_dir(path, model)
 
-    def add_dir(self, path: str, model: os.stat_result) -> None:
+    def add_dir(self, path: str, model: Permissions) -> None:
         """Adopt a directory that other code has created in the new version."""
         self._directories.append(path)
         restrict(path, model)
 
     @contextlib.contextmanager
-    def new_file(self, path: str, model: os.stat_result) -> Iterator[int]:
+    def new_file(self, path: str, model: Permissions) -> Iterator[int]:
         """Yield the descriptor of a new file, and sync the file at the end of the block."""
         fd = self.disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
@@ -95,12 +106,12 @@ class StagedDirectory:
         finally:
             self.disk.close(fd)
 
-    def write_file(self, path: str, data: bytes, model: os.stat_result) -> None:
+    def write_file(self, path: str, data: bytes, model: Permissions) -> None:
         """Create a file with exactly these bytes."""
         with self.new_file(path, model) as fd:
             self.disk.write(fd, data, 0, path)
 
-    def link(self, source: str, path: str, model: os.stat_result) -> bool:
+    def link(self, source: str, path: str, model: Permissions) -> bool:
         """Add a file of the old version by a hard link. Returns False if the file system refuses."""
         if os.path.islink(source):
             return False
@@ -128,6 +139,37 @@ class StagedDirectory:
                 self.disk.rename(self.new, self.path)
             self._sync_names()
 
+    def publish_entries(self, names: Sequence[str]) -> None:
+        """Durably move these entries of the new version into the path, where they replace their namesakes (G4)."""
+        self.write_file(self._moving, b"".join(os.fsencode(name) + b"/" for name in names) + b"/",
+                        Permissions.of(self._staging))
+        self.disk.sync_dir(self.new)
+        self._sync_names()
+        with uninterrupted:
+            for number, name in enumerate(names):
+                if number in (1, len(names) - 1):
+                    self.disk.sync_dir(self.path)
+                if os.path.lexists(target := os.path.join(self.path, name)):
+                    self._remove_tree(target)
+                self.disk.rename(os.path.join(self.new, name), target)
+            self.disk.sync_dir(self.path)
+            self.disk.sync_dir(self.new)
+
+    def _take_entries_back(self) -> None:
+        with open(self._moving, "rb") as file:
+            listed = os.fsdecode(file.read())
+        names = listed[:-2].split("/") if listed.endswith("//") else []     # Nothing moves before the list is complete.
+        if names and os.path.lexists(os.path.join(self.new, names[-1])) \
+                and not os.path.lexists(os.path.join(self.new, names[0])) \
+                and not os.path.lexists(os.path.join(self.path, names[-1])):
+            for name in reversed(names):
+                if name == names[0]:
+                    self.disk.sync_dir(self.path)
+                if name not in ("", ".", "..") and os.path.lexists(target := os.path.join(self.path, name)):
+                    self._remove_tree(target)
+            self.disk.sync_dir(self.path)
+        self.disk.unlink(self._moving)
+
     def _swap(self) -> None:
         try:
             self.disk.exchange(self.new, self.path)
@@ -141,10 +183,12 @@ class StagedDirectory:
 
     def _sync_names(self) -> None:
         self.disk.sync_dir(self._staging)
-        self.disk.sync_dir(os.path.dirname(self.path))
+        self.disk.sync_dir(os.path.dirname(self._staging))
 
     def _restore(self) -> None:
-        """Undo the first of two renames (G1)."""
+        """Undo the first of two renames (G1), or some of many (G4)."""
+        if os.path.lexists(self._moving):
+            self._take_entries_back()
         if os.path.isdir(self._old) and is_vacant(self.path) and os.path.isdir(self.new):
             self.disk.rename(self._old, self.path)
             self._sync_names()
@@ -161,7 +205,7 @@ class StagedDirectory:
 
     def _remove_versions(self) -> None:
         # `old` goes first, because _restore() takes it for complete while `new` is there too.
-        for directory in filter(os.path.lexists, (self._old, self.new)):
+        for directory in filter(os.path.lexists, (self._old, self.new, self.scratch)):
             self._sync_names()      # A killed run, or a failed sync, may have left the last rename in doubt (G2).
             self._remove_tree(directory)
 
@@ -189,7 +233,7 @@ class StagedDirectory:
                 finally:
                     if self._lock is None:
                         lock.close()
-        raise DirectoryLocked("another backup to this path is in progress", path=self.path,
+        raise DirectoryLocked("another backup to this path is in progress, or a rebuild", path=self.path,
                               advice="wait for it to finish, or use another path")
 
     def _make_staging(self) -> None:
@@ -202,7 +246,7 @@ class StagedDirectory:
         if not stat.S_ISDIR(os.lstat(self._staging).st_mode):
             raise InvalidArgument("the name of the staging directory is taken by a file or a symbolic link",
                                   path=self._staging, advice="move it away")
-        _set_mode(self._staging, stat.S_IRWXU)
+        set_mode(self._staging, stat.S_IRWXU)
 
     def _unlock(self) -> None:
         lock, self._lock = self._lock, None
@@ -217,23 +261,3 @@ class StagedDirectory:
 def is_vacant(path: str) -> bool:
     """Return whether the path is missing or an empty directory."""
     return not os.path.lexists(path) or (os.path.isdir(path) and not os.listdir(path))
-
-
-def restrict(path: str, model: os.stat_result) -> None:
-    """Take away the permissions that the model does not give to its group and to others (G3)."""
-    found = os.stat(path)
-    allowed = model.st_mode
-    if found.st_gid != model.st_gid:        # To the model, the members of this group are others.
-        allowed &= ~stat.S_IRWXG | (allowed & stat.S_IRWXO) << 3
-    mode = stat.S_IMODE(found.st_mode)
-    if (tighter := mode & (allowed | stat.S_IRWXU | stat.S_ISGID)) != mode:
-        _set_mode(path, tighter)
-
-
-def _set_mode(path: str, mode: int) -> None:
-    try:
-        os.chmod(path, mode)
-    except OSError as error:
-        # A file system without modes gives all files the mode with which they were mounted.
-        if error.errno not in (errno.EOPNOTSUPP, errno.ENOSYS):
-            raise

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from kudu_storage._native.base.disk import Disk
@@ -18,12 +18,12 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, MissingKey
 from kudu_storage.fs.files.encryption import encrypted
+from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.server_keys import DirectoryKey, read_wrapped_key
 from kudu_storage.fs.files.staged_directory import StagedDirectory, is_vacant, staging_path
 from kudu_storage.fs.object_stores.paths import address_prefix
 from kudu_storage.wal.backup.later_writes import was_written
 from kudu_storage.wal.backup.manifest import MANIFEST, Manifest, read_manifest
-from kudu_storage.wal.log_directory import ensure_directory
 from kudu_storage.wal.missing_log import LOCK_NAME
 
 ELSEWHERE = "another path; or remove that directory, if nothing in it is needed"
@@ -87,19 +87,19 @@ class Destination:
             return False
         return wrapped == (None if self.key is None else self.key.wrapped)
 
-    def write(self, path: str, content: bytes, model: os.stat_result) -> None:
+    def write(self, path: str, content: bytes, model: Permissions) -> None:
         """Create a small file, which is encrypted if the source is."""
         self.staged.write_file(path, encrypted(content, self.key)[0], model)
 
     def copy_instance(self, source: str) -> None:
         """Copy the instance file, which must still have the key with which the backup is encrypted."""
         path = os.path.join(self.staged.new, os.path.basename(source))
-        self.staged.write_file(path, Path(source).read_bytes(), os.stat(source))
+        self.staged.write_file(path, Path(source).read_bytes(), Permissions.of(source))
         if read_wrapped_key(path) != (None if self.key is None else self.key.wrapped):
             raise MissingKey("the key of the source was rotated during the backup", path=source,
                              advice="back up again with the new key")
 
-    def publish(self, manifest: Manifest, model: os.stat_result) -> None:
+    def publish(self, manifest: Manifest, model: Permissions) -> None:
         """Put the verified backup in place of the previous one, and remove that."""
         self.staged.write_file(os.path.join(self.staged.new, MANIFEST), manifest.encode(), model)
         if self.previous is not None:
@@ -112,12 +112,14 @@ class Destination:
 
 
 @contextlib.contextmanager
-def open_destination(path: str | os.PathLike[str], sources: Iterable[str | os.PathLike[str]],
+def open_destination(path: str | os.PathLike[str], sources: Sequence[str | os.PathLike[str]],
                      key: DirectoryKey | None, disk: Disk) -> Iterator[Destination]:
     """Lock the path of a backup of these directories. Any OSError in the block becomes a DiskError."""
     try:
         place = _resolved(path, sources)
-        ensure_directory(os.path.dirname(place), True, disk)
+        if os.path.isfile(parent := os.path.dirname(place)):
+            raise InvalidArgument("the path is a file, but a backup's parent is a directory", path=parent)
+        make_parents(parent, Permissions.of(next(filter(os.path.exists, sources))), disk)
         with StagedDirectory(place, disk) as staged, contextlib.ExitStack() as locks:
             yield Destination(staged, key, locks)
     except OSError as error:
@@ -128,7 +130,7 @@ def open_destination(path: str | os.PathLike[str], sources: Iterable[str | os.Pa
         raise failed from error
 
 
-def _resolved(path: str | os.PathLike[str], sources: Iterable[str | os.PathLike[str]]) -> str:
+def _resolved(path: str | os.PathLike[str], sources: Sequence[str | os.PathLike[str]]) -> str:
     text = arguments.path(path, "the path of a backup")
     if not text:
         raise InvalidArgument("the path of the backup is empty")

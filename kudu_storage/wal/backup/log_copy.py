@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from kudu_storage.errors import Contradiction, InvalidArgument, KuduStorageError, MissingKey, NotFound, Truncated
 from kudu_storage.fs.files.encryption import content_offset, new_file, read_cipher
-from kudu_storage.fs.files.staged_directory import restrict
+from kudu_storage.fs.files.permissions import Permissions, restrict
 from kudu_storage.wal.backup.destination import ELSEWHERE, Destination
 from kudu_storage.wal.backup.manifest import LogEnd, fingerprint
 from kudu_storage.wal.backup.pinned_log import PinnedLog, PinnedSegment, SourceChanged
@@ -66,8 +66,8 @@ class LogCopy:
         if pinned.segment.cipher is not None and self._destination.key is None:
             raise MissingKey("the segment is encrypted, but its directory has no instance file with its key",
                              path=pinned.segment.path, advice="restore the instance file")
-        model = os.fstat(pinned.segment.fd)
-        source = (model.st_ino, model.st_size, model.st_mtime_ns, pinned.end_offset)
+        found, model = os.fstat(pinned.segment.fd), Permissions.of(pinned.segment.fd)
+        source = (found.st_ino, found.st_size, found.st_mtime_ns, pinned.end_offset)
         if name in self._staged:
             if self._staged[name].source == source:
                 self._transfer.advance(pinned.length)
@@ -103,14 +103,14 @@ class LogCopy:
         self._destination.staged.disk.unlink(os.path.join(self.directory, name))
         del self._staged[name]
 
-    def write_positions(self, log: PinnedLog, model: os.stat_result) -> None:
+    def write_positions(self, log: PinnedLog, model: Permissions) -> None:
         """Store the positions of the log's consumers, and the index that its program had anchored."""
         if log.anchored_index:
             self.write_number(os.path.join(self.directory, ANCHORED_NAME), log.anchored_index, model)
         for name, position in log.positions.items():
             self.write_number(consumer_path(self.directory, name), position, model)
 
-    def write_number(self, path: str, number: int, model: os.stat_result, details: bytes = b"") -> None:
+    def write_number(self, path: str, number: int, model: Permissions, details: bytes = b"") -> None:
         NumberFile(path).write(number, self._destination.staged.disk, details=details)
         restrict(path, model)
 
@@ -128,7 +128,7 @@ class LogCopy:
                                     f"{log.last}", path=log.directory, advice="back up again")
             for newest in found.segments[-1:]:
                 self._destination.staged.write_file(os.path.join(self.directory, MANIFEST_NAME),
-                                                    encode_manifest(found.new_manifest()), os.stat(newest.path))
+                                                    encode_manifest(found.new_manifest()), Permissions.of(newest.path))
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,
                       fingerprint(self.directory))
 

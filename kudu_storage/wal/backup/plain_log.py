@@ -8,6 +8,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.errors import Unsupported, WaitTimeout
 from kudu_storage.fs.files.layout import CONSENSUS_META, INSTANCE, LOG_INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.wal.backup.destination import Destination, open_destination
@@ -35,8 +36,8 @@ def back_up_log(directory: str, path: str | os.PathLike[str], progress: Progress
             destination.lock_log(destination.path)
         copy = LogCopy(destination, ".", transfer, can_reuse=destination.can_reuse(LOG_INSTANCE))
         log = _copy_segments(directory, destination, copy, transfer)
-        model = os.stat(os.path.join(copy.directory, os.path.basename(log.segments[-1].segment.path))
-                        if log.segments else directory)
+        model = Permissions.of(os.path.join(copy.directory, os.path.basename(log.segments[-1].segment.path))
+                               if log.segments else directory)
         copy.write_positions(log, model)
         if destination.key is not None:
             destination.copy_instance(instance)
@@ -53,7 +54,7 @@ def _copy_segments(directory: str, destination: Destination, copy: LogCopy, tran
         with contextlib.suppress(SourceChanged), pinned_log(directory) as log:
             destination.claim("log", log.tablet_id, _is_log_file)
             if not has_begun:
-                destination.staged.begin(os.stat(directory))
+                destination.staged.begin(Permissions.reaching(directory, seen_from=destination.path))
                 has_begun = True
             transfer.expect("copying", log.length)
             copy.copy_segments(log)
