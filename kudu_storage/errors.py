@@ -82,6 +82,10 @@ class WrongType(InvalidArgument, TypeError):
     """An argument has the wrong type."""
 
 
+class OutOfRange(InvalidArgument, OverflowError):
+    """A value is outside the range of its column."""
+
+
 class Choice(NamedTuple):
     """A possible value of an option, and the condition under which it is the right one."""
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.plain_values import time_of_text
+from kudu_storage.schema.cell_rules import time_of_text
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema
 

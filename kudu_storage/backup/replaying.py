@@ -16,7 +16,7 @@ from kudu_storage.errors import BadFormat, CorruptionError
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.schema.cell_text import python_value
-from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Each part goes to one tablet, so several are read in turns to keep several servers busy.
@@ -133,4 +133,4 @@ def _first_cell(column: ColumnSchema, values: Any) -> bytes:
         return bytes(values[0].as_py())
     if column.type.name in ("UNIXTIME_MICROS", "DATE"):     # as numbers, since Python's years end with 9999
         values = values.view(f"int{8 * column.type.width_bytes}")
-    return cell_of(column, values[0].as_py())
+    return any_cell_of(column, values[0].as_py())

@@ -2,17 +2,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.applying.decisions import cell_value
 from kudu_storage.changes.checkpoints import Bounds, Checkpoint
-from kudu_storage.errors import Unsupported
-from kudu_storage.schema.cell_text import python_value
 from kudu_storage.schema.partition import HashDimension, PartitionSchema
-from kudu_storage.schema.raw_cells import cell_of
-from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.raw_cells import any_cell_of
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.result import ScanResult
 
 
@@ -59,7 +56,7 @@ class SchemaChanged:
     def default(self, name: str) -> Any:
         """Return the value that a column of `schema` has in rows that were written before it was added."""
         column = self.schema[name].stored
-        return None if column.read_default is None else _value_of(column, column.read_default)
+        return None if column.read_default is None else cell_value(column, column.read_default)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -82,13 +79,14 @@ class _Range:
     def contains(self, row: Mapping[str, Any]) -> bool:
         """Return whether a row is in the range, given at least the values of its range columns by name."""
         partitions, (start, end) = self._partitions, self.encoded
-        key = partitions.encode_range([cell_of(column, row[column.name]) if place in partitions.range_columns else None
-                                       for place, column in enumerate(partitions.schema.key_columns)])
+        key = partitions.encode_range([
+            any_cell_of(column, row[column.name]) if place in partitions.range_columns else None
+            for place, column in enumerate(partitions.schema.key_columns)])
         return start <= key and (not end or key < end)
 
     def _bound(self, encoded: bytes) -> dict[str, Any]:
         columns = [self._partitions.schema.columns[place] for place in self._partitions.range_columns]
-        return {column.name: _value_of(column, cell)
+        return {column.name: cell_value(column, cell)
                 for column, cell in zip(columns, self._partitions.decode_range(encoded), strict=True)
                 if cell is not None}
 
@@ -117,14 +115,3 @@ class RangeAdded(_Range):
 
 
 Event: TypeAlias = Upserted | Deleted | SchemaChanged | RangeDropped | RangeAdded | Checkpoint
-
-
-def _value_of(column: ColumnSchema, cell: bytes) -> Any:
-    """Return a cell as scans do. A time or date that Python cannot represent stays a number."""
-    if column.type.is_binary:
-        return cell if column.type.name == "BINARY" else cell.decode(errors="surrogateescape")
-    value = python_value(column, cell)
-    if column.type.name in ("UNIXTIME_MICROS", "DATE"):
-        with suppress(Unsupported):
-            return ColumnBlock.from_tuples(Schema((column,)), [(value,)]).to_tuples()[0][0]
-    return value

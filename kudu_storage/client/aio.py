@@ -78,8 +78,8 @@ class Client(BaseClient):
             admin_timeout: The timeout for creating, opening, listing and dropping tables, in seconds.
             rpc_timeout: The timeout for one RPC to a master, in seconds.
             write_timeout: The timeout for a single-row write, in seconds.
-            **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates` and
-                `sasl_protocol_name`, as for the synchronous client.
+            **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates`,
+                `sasl_protocol_name` and `strict_values`, as for the synchronous client.
         """
         admin_timeout, rpc_timeout, write_timeout = (
             duration_seconds(given) or given for given in (admin_timeout, rpc_timeout, write_timeout))
@@ -259,7 +259,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     """
 
     def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info)
+        super().__init__(info, client.settings.strict_values)
         self.client = client
         self._bind()
 

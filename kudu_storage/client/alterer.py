@@ -15,7 +15,7 @@ from kudu_storage.client.schema import ColumnSpec, KuduType
 from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.partial_row import PartialRow, Record
-from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
@@ -99,7 +99,7 @@ class ChangedColumn(ColumnSpec):
             if name not in columns:         # The master may have it, but the value's encoding depends on its type.
                 raise KuduNotFound(f"The specified column does not exist: {name}", status="Not found", code=1,
                                    advice="open the table again if another program has added the column")
-            delta.default_value = cell_of(columns[name], self._default)
+            delta.default_value = default_cell_of(columns[name], self._default)
         if "encoding" in changed:
             delta.encoding = ENCODINGS[self._encoding]
         if "compression" in changed:

@@ -35,7 +35,7 @@ class BaseClient:
     def __init__(self, worker_class: type[Client], masters: str | Iterable[str], admin_timeout_s: float,
                  rpc_timeout_s: float, *, sasl_protocol_name: str | None = None, require_authentication: bool = False,
                  encryption_policy: int = 0, jwt: str | None = None,
-                 trusted_certificates: Iterable[str | bytes] | None = None) -> None:
+                 trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool = False) -> None:
         self._addresses = parse_addresses(masters)
         self._admin_timeout_s, self._rpc_timeout_s = admin_timeout_s, rpc_timeout_s
         given = trusted_certificates or ()
@@ -45,7 +45,8 @@ class BaseClient:
             trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name)
         self.settings = ClientSettings(
             worker_class, tuple(self.master_addrs), admin_timeout_s * 1000, rpc_timeout_s * 1000, sasl_protocol_name,
-            bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt))
+            bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt),
+            strict_values=bool(strict_values))
 
     @property
     def cluster(self) -> Cluster:

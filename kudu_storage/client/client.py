@@ -83,17 +83,20 @@ class Client(BaseClient):
         jwt: A JSON Web Token to authenticate with.
         trusted_certificates: The CA certificates (PEM) of the servers to which the JWT may be sent.
         negotiation_timeout_ms: The timeout for opening and negotiating a connection. The default is 10 seconds.
+        strict_values: Let rows take only the values that an embedded tablet takes. By default, what kudu-python
+            truncates or rounds is stored in that way with a warning, except in a key.
     """
 
     def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: int | float | None = None,
                  rpc_timeout_ms: int | float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
                  jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None, *,
-                 negotiation_timeout_ms: float | None = None) -> None:
+                 negotiation_timeout_ms: float | None = None, strict_values: bool = False) -> None:
         super().__init__(
             Client, addr_or_addrs, (admin_timeout_ms or 30_000) / 1000, (rpc_timeout_ms or 10_000) / 1000,
             sasl_protocol_name=sasl_protocol_name, require_authentication=require_authentication,
-            encryption_policy=encryption_policy, jwt=jwt, trusted_certificates=trusted_certificates)
+            encryption_policy=encryption_policy, jwt=jwt, trusted_certificates=trusted_certificates,
+            strict_values=strict_values)
         if negotiation_timeout_ms is not None:
             self._options = replace(self._options, connect_s=negotiation_timeout_ms / 1000)
         self._sessions: WeakMembers[Session] = WeakMembers()

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -14,15 +13,13 @@ from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
-from kudu_storage.schema.partial_row import PartialRow
-from kudu_storage.schema.plain_values import plain_value
+from kudu_storage.schema.partial_row import PartialRow, StrictRow
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.schema.row_values import UNSET, cell_value
+from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
 from kudu_storage.table.operations import Record, WriteOperation
-from kudu_storage.table.predicates import Predicate, PredicateKind
 from kudu_storage.table.row_writes import RowEncoding
 
 if TYPE_CHECKING:
@@ -38,28 +35,13 @@ class Column(predicates.Column):
         self.parent = table
         """The table that has this column."""
 
-    def _compare(self, kind: PredicateKind, value: Any) -> Predicate:
-        if plain_value(value) is None:
-            raise TypeError(f"column {self.name!r} cannot be compared with None; use is_null() or is_not_null()")
+    def _cell(self, value: Any) -> bytes:
         if isinstance(value, str) and self.spec.type.name == "BINARY":
             value = value.encode()
-        found = cell_value(self.spec, value)
-        _require_unchanged(self.spec, value, found, "the predicate would compare with")
-        return Predicate(self.name, kind, (cell_of(self.spec, found),), self.spec)
+        return cell_of(self.spec, cell_value(self.spec, value, Leniency.SAME_VALUE))
 
     def __repr__(self) -> str:
         return f"Column({self.name}, parent={self.parent.name}, type={type_name(self.spec)})"
-
-
-class ExactRow(PartialRow):
-    """A row that rejects the values that kudu-python truncates, as a tablet does."""
-
-    __slots__ = ()
-
-    def set_loc(self, i: int, value: Any) -> None:
-        super().set_loc(i, value)
-        if (found := self.values[i]) is not value and found is not None:
-            _require_unchanged(self.schema.columns[i], value, found, "the row would have")
 
 
 def required_timeout(timeout: float | None, what: str) -> float:
@@ -69,30 +51,17 @@ def required_timeout(timeout: float | None, what: str) -> float:
     return timeout_s
 
 
-def _require_unchanged(column: ColumnSchema, value: Any, found: Any, effect: str) -> None:
-    if _is_changed(column, value, found):
-        raise InvalidArgument(f"column {column.name!r} ({type_name(column)}) cannot hold {value!r:.80}: {effect} "
-                              f"{found!r:.80} instead", advice="a value that the column can hold")
-
-
-def _is_changed(column: ColumnSchema, value: Any, found: Any) -> bool:
-    """Whether `found`, the result of cell_value(), is another value, as 1 is for 1.5."""
-    kind, value = column.type.name, plain_value(value)
-    if kind == "VARCHAR":
-        return bool(found != cell_value(replace(column, length=0), value))
-    if kind == "DATE":
-        return isinstance(value, datetime.datetime) and value.time() != datetime.time()
-    return kind in ("INT8", "INT16", "INT32", "INT64", "BOOL") and bool(found != value)
-
-
 @unlisted("client", "info")
 class OpenTable(RowEncoding):
     """A table's metadata at the time it was opened."""
 
     _row_class = PartialRow     # Programs for the asyncio client may rely on its truncation of values.
+    _session_row_class = PartialRow
 
-    def __init__(self, info: TableInfo) -> None:
+    def __init__(self, info: TableInfo, strict_values: bool = False) -> None:
         self.info = info
+        if strict_values:
+            self._row_class = self._session_row_class = StrictRow
 
     @property
     def name(self) -> str:
@@ -140,13 +109,7 @@ class OpenTable(RowEncoding):
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        return self._operation_on(self._row_class(self.info.client_schema, record), kind, expect)
-
-    def _checked_increment(self, record: Record) -> WriteOperation:
-        """Its key is truncated as a session's is, so that it finds the row that a session wrote with that key."""
-        return self._operation_on(PartialRow(self.info.client_schema, record), RowOp.UPDATE, None)
-
-    def _operation_on(self, row: PartialRow, kind: RowOp, expect: Mapping[str, Any] | None) -> WriteOperation:
+        row = self._row_class(self.info.client_schema, record)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))

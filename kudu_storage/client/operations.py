@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
-from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.partial_row import Record
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import expectation
 
@@ -21,7 +21,7 @@ class WriteOperation:
 
     def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
-        self.row = PartialRow(table.info.client_schema, record)
+        self.row = table._session_row_class(table.info.client_schema, record)
         self.is_applied = False
         self.condition = None if expect is None else expectation(table.info.client_schema, expect)
 

@@ -24,6 +24,12 @@ class ClientSettings:
     encryption_policy: int
     trusted_certificates: tuple[str | bytes, ...]
     has_jwt: bool
+    strict_values: bool = False
+
+    def __getattr__(self, name: str) -> bool:
+        if name == "strict_values":     # The pickles of releases before 0.6 lack it.
+            return False
+        raise AttributeError(name)
 
     def shared_client(self) -> Client:
         """Return a client with these settings, the same one while it is in use. Raises KuduBadStatus."""
@@ -35,7 +41,8 @@ class ClientSettings:
         if client is None:
             client = _clients[self] = self.client_class(
                 self.masters, self.admin_timeout_ms, self.rpc_timeout_ms, self.sasl_protocol_name,
-                self.require_authentication, self.encryption_policy, trusted_certificates=self.trusted_certificates)
+                self.require_authentication, self.encryption_policy, trusted_certificates=self.trusted_certificates,
+                strict_values=self.strict_values)
         return client
 
 

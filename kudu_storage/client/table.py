@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from kudu_storage.client.arrow_writes import write_frame
 from kudu_storage.client.direct_writes import DirectWrite
-from kudu_storage.client.open_table import Column, ExactRow, OpenTable, required_timeout
+from kudu_storage.client.open_table import Column, OpenTable, required_timeout
 from kudu_storage.client.operations import BY_KIND, WriteOperation
 from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import Scanner
 from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.query.scannable import Scannable
-from kudu_storage.schema.partial_row import Record
+from kudu_storage.schema.partial_row import Record, UntruncatedRow
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.methods import TableReads, TableWrites, with_defaults
 from kudu_storage.table.outcomes import WriteReport
@@ -45,10 +45,10 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
     Each `timeout` is 30 seconds by default, and `on_error` is "collect". A failure of the cluster raises KuduBadStatus.
     """
 
-    _row_class = ExactRow
+    _row_class = UntruncatedRow
 
     def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info)
+        super().__init__(info, client.settings.strict_values)
         self.client = client
 
     @property

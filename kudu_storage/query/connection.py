@@ -264,10 +264,10 @@ class SqlConnection:
         self._run(script, self._planned(query, values, run) if isinstance(query, str) and not is_many else run)
 
     def _run_once(self, statement: SqlStatement, text: str, values: object, start: Callable[[Any], Any],
-                  condition: str = "true") -> Any:
+                  condition: str = "true", selected: str = "*") -> Any:
         """Return what `start` makes of a relation for a query that was made of a statement's parts (single_run.py)."""
         def run() -> Any:
-            relation = bound_when_run(self._connection, text, values, condition)
+            relation = bound_when_run(self._connection, text, values, condition, selected)
             return self._planned_now(text, values, lambda: start(relation))
 
         return self._run(Script.of(statement.without_target()), run)

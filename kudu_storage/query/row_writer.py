@@ -15,6 +15,7 @@ from kudu_storage.query.csv_guesses import guesses_about
 from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
+from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
 from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.row_stream import (
@@ -29,6 +30,7 @@ from kudu_storage.query.single_run import ROW
 from kudu_storage.query.source import Target, WritableCatalog
 from kudu_storage.query.sql_text import SqlStatement, fold
 from kudu_storage.query.write_checks import check_rows, spool
+from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import Schema
 
@@ -58,8 +60,9 @@ class RowWriter:
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
         has_numbers = any(column.type.name not in _WITHOUT_NUMBERS for column in converted)
-        with self._running(query.text, values, has_numbers) as reader:
-            return self._write(parsed, target, query, reader, converter)
+        has_binary = any(column.type.name == "BINARY" for column in converted)
+        with self._running(query.text, values, has_numbers, WITH_UUID_FLAGS if has_binary else "*") as reader:
+            return self._write(parsed, target, query, TypedUuids(reader) if has_binary else reader, converter)
 
     def create_and_fill(self, table: str, text: str, values: Mapping[str, object],
                         create: Callable[[Any], bool]) -> int | None:
@@ -85,7 +88,8 @@ class RowWriter:
         return Converter(duckdbs.cursor, self._connection._time_zone() if has_times else "UTC")
 
     @contextmanager
-    def _running(self, text: str, values: Mapping[str, object], has_numbers: bool) -> Iterator[Any]:
+    def _running(self, text: str, values: Mapping[str, object], has_numbers: bool,
+                 selected: str = "*") -> Iterator[Any]:
         """Yield a `pyarrow.RecordBatchReader` of the query's result (O2)."""
         connection = self._connection
         with _before_writing():
@@ -96,7 +100,7 @@ class RowWriter:
                     self._report_guesses(reads, values)
             reader = connection._run_once(self._statement, text, dict(values) or None,
                                           lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
-                                          _IS_EXPORTED_EXACTLY if has_numbers else "true")
+                                          _IS_EXPORTED_EXACTLY if has_numbers else "true", selected)
         with reader:
             yield reader
 
@@ -111,11 +115,16 @@ class RowWriter:
 
     def _write(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
                converter: Converter) -> int:
+        converter.text_names = {one.name for one in target.source.schema if one.type.name in ("STRING", "VARCHAR")}
         if query.cells is not None:
             schema, batches = rows_of_values(reader, query.columns or (), query.cells, converter)
         else:
             columns = matched_columns(parsed, query, self._schema(target), reader.schema.names)
             schema, batches = rows_of_query(reader, columns, query.key_count, converter)
+        # With strings_as_binary, text is copied whatever its bytes are (arrow_rows.A5). Otherwise it is UTF-8 by now.
+        for place, field in enumerate(schema):
+            if field.name in converter.text_names and "binary" in str(field.type):
+                schema = schema.set(place, field.with_metadata({STORED_TYPE: "STRING"}))
         return interruptible(lambda: self._deliver(parsed, target, schema, batches), self._connection)
 
     def _deliver(self, parsed: Insert | Change, target: Target, schema: Any, batches: Iterator[Any]) -> int:

@@ -20,22 +20,22 @@ ROW: Final = '"the row"'
 _VARIABLE: Final = "kudu_storage_query"
 _NOT_LAZY: Final = "the stand-in of a query was run"
 _BEFORE: Final = f"""WITH "the stand-in" AS (SELECT error('{_NOT_LAZY}')), "the query" AS NOT MATERIALIZED ("""
-_AFTER: Final = f") FROM query_table(getvariable('{_VARIABLE}')) {ROW} WHERE "
+_AFTER: Final = f") FROM query_table(getvariable('{_VARIABLE}')) {ROW} "
 
 
-def bound_when_run(connection: Any, text: str, values: object, condition: str) -> Any:
+def bound_when_run(connection: Any, text: str, values: object, condition: str, selected: str) -> Any:
     """Return a relation that must be run at once, and only once. Only its result has the query's columns.
 
-    `condition` is evaluated for each row of the query, which it calls ROW.
+    `condition` and `selected` are evaluated for each row of the query, which they call ROW.
     """
     connection.execute(f"SET VARIABLE {_VARIABLE} = 'the stand-in'")
     try:
-        relation = connection.sql(f"{_BEFORE}\n{text}\n{_AFTER}{condition}", params=values)
+        relation = connection.sql(f"{_BEFORE}\n{text}\n{_AFTER}SELECT {selected} WHERE {condition}", params=values)
     except import_duckdb().InvalidInputException as error:
         if _NOT_LAZY not in str(error).partition("\n")[0]:
             raise
         # DuckDB runs a PIVOT at once, and keeps its rows.
-        return connection.sql(f"FROM (\n{text}\n) {ROW} WHERE {condition}", params=values)
+        return connection.sql(f"FROM (\n{text}\n) {ROW} SELECT {selected} WHERE {condition}", params=values)
     connection.execute(f"SET VARIABLE {_VARIABLE} = 'the query'")
     return relation
 

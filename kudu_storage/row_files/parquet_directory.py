@@ -19,7 +19,7 @@ from kudu_storage.errors import DiskError, RowFileError
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.kinds import FileKind
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames
-from kudu_storage.schema.plain_values import PYTHON_TYPES, fitting_value
+from kudu_storage.schema.cell_rules import PYTHON_TYPES, fitting_value
 from kudu_storage.schema.schema import ColumnSchema
 
 _NULL_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"

@@ -197,7 +197,7 @@ def open_rows(path: str | os.PathLike[str], schema: Schema, *, format: Format | 
 
     Opening reads the first MiB, and continues while a column is ambiguous or has not appeared in any JSON object. For a
     pipe, an ambiguity is reported at once. The header must be within the first 100 lines, a row can have 16 MiB, and a
-    number 1,200 digits. Dates outside the years 1 to 9999 need Parquet or Arrow; such timestamps may also be in JSON.
+    number 1,200 digits. Times outside the years 1 to 9999 are taken only from a table's Parquet or Arrow export.
 
     A JSON number in a date column is the first that fits of a date such as 20261231, a midnight in the unit of `epoch`,
     and days since 1970. In a timestamp column it is microseconds since 1970, but one that could be seconds or

@@ -20,7 +20,7 @@ from typing import Any
 from kudu_storage.common.limits import COLUMN_ID_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.builder import ColumnSpec, check_encoding, column_spec, named_setting
-from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import (
     COLUMN_COUNT_DEFAULT_MAX,
     COMPRESSIONS,
@@ -214,7 +214,7 @@ def _without(columns: list[ColumnSchema], name: str) -> list[ColumnSchema]:
 
 
 def _with_default(column: ColumnSchema, value: Any) -> ColumnSchema:
-    cell = cell_of(column, value)
+    cell = default_cell_of(column, value)
     check_default(column, cell)
     return replace(column, write_default=cell)
 

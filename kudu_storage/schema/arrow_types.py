@@ -29,6 +29,7 @@ _WORDS: Final = {
     "+vL": "large list view", "+s": "struct", "+m": "map", "+r": "run-end encoded array",
 }
 _EXACT: Final = Context(prec=90)
+STORED_TYPE: Final = "kudu.type"
 _EXTENSION: Final = "ARROW:extension:name"
 
 
@@ -47,6 +48,15 @@ class ArrowField:
     def is_foreign(self) -> bool:
         """Whether it is a pandas period or interval, whose stored numbers mean something else outside pandas."""
         return self.metadata.get(_EXTENSION, "").startswith("pandas.")
+
+    @property
+    def is_uuid(self) -> bool:
+        return self.format == "w:16" and self.metadata.get(_EXTENSION) == "arrow.uuid"
+
+    def is_copy_for(self, type_name: str) -> bool:
+        """Whether a scan has marked the column as the stored cells of this type, or of the other type of text."""
+        stored = self.metadata.get(STORED_TYPE)
+        return stored == type_name or {stored, type_name} == {"STRING", "VARCHAR"}
 
     @property
     def words(self) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.schema import types
-from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import (
     COLUMN_COUNT_DEFAULT_MAX,
     COMPRESSIONS,
@@ -199,7 +199,7 @@ class ColumnSpec:
         return self._length
 
     def _with_default(self, column: ColumnSchema) -> ColumnSchema:
-        cell = cell_of(column, self._default)
+        cell = default_cell_of(column, self._default)
         return replace(column, read_default=cell, write_default=cell)
 
 

@@ -60,6 +60,12 @@ def python_value(column: ColumnSchema, cell: bytes | None) -> PythonValue:
     return _decimal(number, column.scale) if kind.is_decimal else number
 
 
+def key_value(column: ColumnSchema, cell: bytes) -> PythonValue:
+    """Like python_value(), but bytes that are not UTF-8 become surrogate escapes, by which a lookup finds the cell."""
+    return cell.decode(errors="surrogateescape") if column.type.name in ("STRING", "VARCHAR") \
+        else python_value(column, cell)
+
+
 def _decimal(number: int, scale: int) -> Decimal:
     """Exact, whatever the context's precision."""
     return Decimal((int(number < 0), tuple(int(d) for d in str(abs(number))), -scale))
@@ -93,10 +99,10 @@ def iso_text(column: ColumnSchema, cell: bytes) -> str:
 
 
 def written_text(column: ColumnSchema, cell: bytes) -> str:
-    """A cell for a message, such as `'2026-03-14'` or `19.90`. Raises as python_value()."""
+    """A cell for a message, such as `'2026-03-14'` or `19.90`. Raises BadFormat for a cell of the wrong size."""
     if column.type.name in ("DATE", "UNIXTIME_MICROS"):
         return repr(iso_text(column, cell).replace(".000000Z", "Z"))
-    return str(json_value(column, cell)) if column.type.is_decimal else repr(python_value(column, cell))
+    return str(json_value(column, cell)) if column.type.is_decimal else repr(key_value(column, cell))
 
 
 # -- the text of Kudu's tools ------------------------------------------------------------------------------------------

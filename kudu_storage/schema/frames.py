@@ -4,13 +4,17 @@ None of those libraries is imported here: if a pandas frame exists, pandas is al
 """
 from __future__ import annotations
 
+import datetime
 import re
 import sys
 from collections.abc import Iterable
 from typing import Any, Final
+from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.cell_rules import storable_value
+from kudu_storage.schema.plain_values import is_nan
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
 _NAMELESS_INDEX: Final = re.compile(r"__index_level_\d+__")
@@ -48,23 +52,71 @@ def with_named_index(data: Any, names: Iterable[str]) -> Any:
 
 
 def source_of(data: Any, schema: Schema) -> Any:
-    """Return the Arrow source for a tablet of this schema: the data itself, unless it is a pandas frame.
+    """Return the Arrow source for a tablet of this schema: the data itself, unless it is a frame that needs help.
 
     pandas marks missing values with NaN and exports them to Arrow as NULL. In a column that is not nullable, NaN stays
     a number. Raises InvalidArgument for an index whose name is not a column.
     """
     if not _is_pandas(data):
-        return data
+        return _with_polars_objects_converted(data, schema) if type(data).__module__.startswith("polars.") else data
     data = with_named_index(data, schema.names)
     if type(data.index).__name__ != "RangeIndex":
         for name in data.index.names:
             if name is not None and schema.find(str(name)) is None and name not in data.columns:
                 raise InvalidArgument(f"the DataFrame's index is named {name!r}, but the table has no such column",
                                       advice="frame.reset_index(drop=True) to leave it out")
+    data = _with_pandas_objects_converted(data, schema)
     numbers = [column.name for column in schema if column.type.name in ("FLOAT", "DOUBLE") and not column.nullable
                and column.name in data.columns and type(data.dtypes[column.name]).__module__.startswith("numpy")
                and data.dtypes[column.name].kind == "f"]
     return _with_nan(data, numbers) if numbers else data
+
+
+def _with_polars_objects_converted(frame: Any, schema: Schema) -> Any:
+    """polars would export the addresses of Python objects, such as UUIDs, in place of their values."""
+    polars = sys.modules["polars"]
+    if not isinstance(frame, polars.DataFrame) or polars.Object not in set(map(type, frame.dtypes)):
+        return frame
+    return frame.with_columns(polars.Series(column.name, _converted(column, frame[column.name].to_list()))
+                              for column in schema if frame.schema.get(column.name) == polars.Object)
+
+
+def _with_pandas_objects_converted(frame: Any, schema: Schema) -> Any:
+    """Convert the columns of Python objects that pyarrow would change or refuse."""
+    pandas = sys.modules["pandas"]
+    if not frame.columns.is_unique:
+        return frame        # Its export fails.
+    if frame.index.dtype == object and (indexed := [
+            name for name in frame.index.names if name in schema.names and name not in frame.columns]):
+        frame = frame.reset_index(indexed)
+    for name, dtype in zip(frame.columns.tolist(), frame.dtypes.tolist(), strict=True):
+        if getattr(dtype, "categories", None) is not None:
+            dtype = dtype.categories.dtype
+        if dtype.type is not sys.modules["numpy"].object_ or (position := schema.find(name)) is None:
+            continue
+        column, values = schema.columns[position], frame[name]
+        if _needs_rules(column, values):
+            given = [None if is_nan(value) else value for value in values.tolist()]
+            frame = frame.copy(deep=False)
+            frame[name] = pandas.Series(_converted(column, given), index=frame.index, dtype=object)
+    return frame
+
+
+def _needs_rules(column: ColumnSchema, values: Any) -> bool:
+    """pyarrow makes structs of dicts, drops nanoseconds, and drops the times of day that follow a date."""
+    if not column.type.is_binary and column.type.name not in ("DATE", "UNIXTIME_MICROS"):
+        return False
+    kinds = set(map(type, values.to_numpy()))
+    if column.type.is_binary:
+        return any(issubclass(kind, dict | list | UUID) for kind in kinds)
+    names = {kind.__name__ for kind in kinds} - {"NoneType", "NaTType", "NAType", "float"}
+    return len(names) > 1 or "Timestamp" in names
+
+
+def _converted(column: ColumnSchema, values: list[Any]) -> list[Any]:
+    found = [storable_value(column, value, row) for row, value in enumerate(values)]
+    return [value and value.astimezone(datetime.UTC) for value in found] if column.type.name == "UNIXTIME_MICROS" \
+        else found
 
 
 def _with_nan(frame: Any, names: Iterable[str]) -> Any:

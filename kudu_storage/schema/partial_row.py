@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.cell_text import debug_text, type_name
 from kudu_storage.schema.plain_values import is_nan, pandas_row
-from kudu_storage.schema.raw_cells import cell_of
-from kudu_storage.schema.row_values import UNSET, cell_value
+from kudu_storage.schema.raw_cells import any_cell_of, cell_of
+from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -35,6 +35,7 @@ class PartialRow:
     """A row of which only some columns are set, by name or by position, as in kudu-python."""
 
     __slots__ = ("schema", "values")
+    _leniency = Leniency.TRUNCATED
 
     def __init__(self, schema: Schema, record: Record = None) -> None:
         self.schema = schema
@@ -73,7 +74,7 @@ class PartialRow:
         """Set the column at position `i`. Raises IndexError if there is no such column."""
         if not 0 <= i < len(self.values):
             raise IndexError(f"Column index {i} is not in range")
-        self.values[i] = cell_value(self.schema.columns[i], value)
+        self.values[i] = cell_value(self.schema.columns[i], value, self._leniency)
 
     def set_field_null(self, key: str) -> None:
         """Do nothing, as in kudu-python. To set NULL, use `row[key] = None`."""
@@ -89,5 +90,20 @@ class PartialRow:
     def __repr__(self) -> str:
         """Format the row as Kudu's tools do: `int64 k=1, string s="x"`."""
         return ", ".join(
-            f"{type_name(column)} {column.name}={debug_text(column, None if value is None else cell_of(column, value))}"
+            f"{type_name(column)} {column.name}="
+            f"{debug_text(column, None if value is None else any_cell_of(column, value))}"
             for column, value in zip(self.schema, self.values, strict=True) if value is not UNSET)
+
+
+class UntruncatedRow(PartialRow):
+    """A row that refuses the values that kudu-python truncates."""
+
+    __slots__ = ()
+    _leniency = Leniency.ROUNDED
+
+
+class StrictRow(PartialRow):
+    """A row that takes exactly the values that a tablet takes."""
+
+    __slots__ = ()
+    _leniency = Leniency.NONE

@@ -1,74 +1,50 @@
-"""Encodes Python values as raw cells. Pure. cell_text.py does the reverse."""
+"""Encodes Python values as raw cells, by the rules of cell_rules.py. Pure. cell_text.py does the reverse."""
 from __future__ import annotations
 
 import datetime
 import struct
-from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
-from typing import TYPE_CHECKING, Any
+from decimal import Context, Decimal
+from typing import TYPE_CHECKING, Any, Final, cast
 
-from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.plain_values import check_day, fitting_value
+from kudu_storage.schema.cell_rules import EPOCH, MICROSECOND, fitting_value, outside_calendar, refusal, storable_value
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema
 
+_WIDE: Final = Context(prec=200)
+
 
 def cell_of(column: ColumnSchema, value: Any) -> bytes:
-    """Encode a Python value as the column's raw cell, for defaults and predicates. Raises InvalidArgument."""
-    value = fitting_value(column, value)
-    check_day(column, value)
-    kind = column.type.name
-    if kind == "BINARY":
-        if isinstance(value, bytes | bytearray | memoryview):
-            return bytes(value)
-    elif column.type.is_binary:
-        if isinstance(value, str):
-            if column.length and len(value) > column.length:
-                raise InvalidArgument(f"column {column.name!r}: {value!r} is longer than {column.length} characters")
-            return value.encode("utf-8", "surrogateescape")
-    elif kind in ("FLOAT", "DOUBLE"):
-        if isinstance(value, int | float) and not isinstance(value, bool):
-            return _real_cell(column, value)
-    elif kind == "BOOL":
-        if isinstance(value, bool):
-            return bytes([value])
-    else:
-        return _integer_cell(column, _number(column, value))
-    raise InvalidArgument(f"column {column.name!r} ({kind}) cannot hold {value!r}")
+    """Encode the value of a predicate or a bound. Raises InvalidArgument, also for a day such as 20260314."""
+    found = fitting_value(column, value)
+    if type(found) is int and column.type.name == "DATE":
+        raise outside_calendar(column, value)
+    return _encoded(column, found)
 
 
-def _real_cell(column: ColumnSchema, value: float) -> bytes:
-    try:
+def any_cell_of(column: ColumnSchema, value: Any, row: int | None = None) -> bytes:
+    """Encode a value that stands for a stored cell, whatever that is (cell_rules.V3). Raises InvalidArgument."""
+    return _encoded(column, fitting_value(column, value, row), row)
+
+
+def default_cell_of(column: ColumnSchema, value: Any) -> bytes:
+    """Encode a column's default, which is stored as a row's value is. Raises InvalidArgument."""
+    return _encoded(column, storable_value(column, value))
+
+
+def _encoded(column: ColumnSchema, value: Any, row: int | None = None) -> bytes:
+    if value is None:
+        raise refusal(column, value, TypeError("is not allowed: it cannot be NULL"), row)
+    if column.type.is_binary:
+        return value.encode("utf-8", "surrogateescape") if type(value) is str else bytes(value)
+    if type(value) is float:
         return struct.pack("<f" if column.type.width_bytes == 4 else "<d", value)
-    except OverflowError:
-        raise InvalidArgument(f"column {column.name!r} ({column.type.name}): {value!r} is out of range") from None
-
-
-def _number(column: ColumnSchema, value: Any) -> int:
-    if column.type.is_decimal and isinstance(value, int | Decimal) and not isinstance(value, bool):
-        return _unscaled(column, Decimal(value))
-    if column.type.name == "UNIXTIME_MICROS" and isinstance(value, datetime.datetime) and value.utcoffset() is not None:
-        return (value - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(microseconds=1)
-    if column.type.name == "DATE" and isinstance(value, datetime.date) and not isinstance(value, datetime.datetime):
-        return value.toordinal() - datetime.date(1970, 1, 1).toordinal()
-    if isinstance(value, int) and not isinstance(value, bool):
-        return value
-    raise InvalidArgument(f"column {column.name!r} ({column.type.name}) cannot hold {value!r}")
-
-
-def _unscaled(column: ColumnSchema, value: Decimal) -> int:
-    exact = Context(prec=200, traps=[Inexact, InvalidOperation])
+    if type(value) is Decimal:
+        value = value.scaleb(column.scale, context=_WIDE)
+    elif isinstance(value, datetime.date):
+        value = value.toordinal() - EPOCH.toordinal() if column.type.name == "DATE" else \
+            (cast("datetime.datetime", value) - EPOCH) // MICROSECOND
     try:
-        number = int(value.scaleb(column.scale, context=exact).to_integral_exact(context=exact))
-    except DecimalException:
-        raise InvalidArgument(f"column {column.name!r}: {value} does not fit scale {column.scale}") from None
-    if column.precision and abs(number) >= 10 ** column.precision:
-        raise InvalidArgument(f"column {column.name!r}: {value} has more than {column.precision} digits")
-    return number
-
-
-def _integer_cell(column: ColumnSchema, number: int) -> bytes:
-    try:
-        return number.to_bytes(column.type.width_bytes, "little", signed=True)
-    except OverflowError:
-        raise InvalidArgument(f"column {column.name!r} ({column.type.name}): {number} is out of range") from None
+        return int(value).to_bytes(column.type.width_bytes, "little", signed=True)
+    except OverflowError:       # a decimal whose column does not say its precision
+        raise refusal(column, value, OverflowError("is out of range"), row) from None

@@ -1,18 +1,20 @@
-"""Converts the values of single rows as kudu-python does: what fits is converted, and the rest is a TypeError. Pure.
+"""What the client's rows take beyond cell_rules.py, because kudu-python takes it. Pure.
 
-The columns of entire frames are converted natively and more strictly (_native/rows/arrow_rows). As in kudu-python, an
-integer column drops a fraction, a date the time of day, and a VARCHAR what exceeds its length. Unlike there, a decimal
-column keeps a value whatever its scale, or rejects it.
+A value that the rules refuse is replaced as kudu-python would replace it, and the rules then judge the replacement. One
+that means the same, as 1 does for True, is taken silently. Any other is refused in a key, and warns elsewhere.
 """
 from __future__ import annotations
 
+import contextlib
 import datetime
-from collections.abc import Callable
-from decimal import Context, Decimal, Inexact
+from decimal import Decimal
+from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.errors import InvalidArgument, KuduInvalidArgument
-from kudu_storage.schema.plain_values import PYTHON_TYPES, fitting_value, is_nan, plain_value_for
+from kudu_storage.common.caller_warnings import warn_caller
+from kudu_storage.errors import KuduInvalidArgument
+from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES, RULES, refusal
+from kudu_storage.schema.plain_values import plain_value, plain_value_for
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema
@@ -25,113 +27,77 @@ class _Unset:
         return "UNSET"
 
 
+class Leniency(IntEnum):
+    """Which replacements are allowed. Each level includes the lower ones."""
+
+    NONE = 0
+    SAME_VALUE = 1
+    ROUNDED = 2
+    TRUNCATED = 3
+
+
 UNSET: Final = _Unset()
-_TIME_FORMAT: Final = "%Y-%m-%dT%H:%M:%S.%f"
-_FALSE: Final = frozenset({"false", "f", "no", "n", "off", "0"})
-_EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+_TIME_FORMAT: Final = "%Y-%m-%dT%H:%M:%S.%f"     # Unlike ISO 8601, it needs no leading zeros.
+_TRUE: Final = frozenset({"true", "t", "yes", "y", "on", "1", "\x01"})
 
 
-def cell_value(column: ColumnSchema, value: Any) -> Any:
-    """Convert a value for a RowBatch. Raises TypeError, OverflowError, ValueError, or KuduInvalidArgument for a
-    forbidden NULL.
-    """
-    kind = column.type.name
-    if type(value) is not PYTHON_TYPES[kind]:
-        value = plain_value_for(column, value)
-    if value is None:
-        if not column.nullable:
-            raise KuduInvalidArgument(f"column not nullable: {column.name} {column.type.name} NOT NULL",
-                                      status="Invalid argument", code=4)
-        return None
-    return _CONVERSIONS[kind](column, value)
-
-
-def _whole(column: ColumnSchema, value: Any) -> int:
-    if isinstance(value, float | Decimal):
-        value = int(value)              # a fraction is cut off, as in C
-    if not isinstance(value, int):
-        raise TypeError(f"an integer is required for column {column.name!r}, not {type(value).__name__}")
-    bound = 1 << (8 * column.type.width_bytes - 1)
-    if not -bound <= value < bound:
-        raise OverflowError(f"value too large to convert to {column.type.name.lower()}: column {column.name!r}, "
-                            f"{value}")
-    return int(value)
-
-
-def _real(column: ColumnSchema, value: Any) -> float:
-    if isinstance(value, str | bytes) or not hasattr(value, "__float__"):
-        raise TypeError(f"must be real number, not {type(value).__name__}: column {column.name!r}")
-    return float(value)
-
-
-def _bool(column: ColumnSchema, value: Any) -> bool:
-    """Python's truth of the value, except where that would store True for what is missing or says false."""
-    if type(value) is not bool and (is_nan(value) or (isinstance(value, str) and value.strip().lower() in _FALSE)):
-        raise InvalidArgument(f"column {column.name!r} (BOOL) cannot hold {value!r}", advice="True, False or None")
-    return bool(value)
-
-
-def _text(column: ColumnSchema, value: Any) -> str:
-    if isinstance(value, bytes):
-        value = value.decode("utf-8", "surrogateescape")
-    if not isinstance(value, str):
-        raise TypeError(f"expected str or bytes for column {column.name!r}, not {type(value).__name__}")
-    return value[:column.length] if column.length else value      # Kudu's varchar: the rest is cut off
-
-
-def _bytes(column: ColumnSchema, value: Any) -> bytes:
-    if not isinstance(value, bytes | bytearray | memoryview):
-        raise TypeError(f"expected bytes for column {column.name!r}, not {type(value).__name__}")
-    return bytes(value)
-
-
-def _decimal(column: ColumnSchema, value: Any) -> Decimal:
-    if not isinstance(value, Decimal):
-        if not isinstance(value, int) or isinstance(value, bool):
-            raise TypeError(f"expected Decimal for column {column.name!r}, not {type(value).__name__}")
-        value = Decimal(value)
+def cell_value(column: ColumnSchema, value: Any, leniency: Leniency = Leniency.TRUNCATED) -> Any:
+    """Convert a value for a RowBatch. Raises an InvalidArgument that is also of the class that kudu-python raises."""
+    own, rule = RULES[column.type.name]
     try:
-        found: Decimal = value.quantize(Decimal(1).scaleb(-column.scale), context=Context(prec=76, traps=[Inexact]))
-    except ArithmeticError:
-        raise KuduInvalidArgument(f"value {value} does not fit column {column.name!r}, which has scale {column.scale}",
-                                  status="Invalid argument", code=4) from None
-    if found.is_nan() or found.copy_abs() >= Decimal(10) ** (column.precision - column.scale):
-        raise KuduInvalidArgument(f"value {value} out of range for decimal column {column.name!r} of precision "
-                                  f"{column.precision}", status="Invalid argument", code=4)
-    return found
+        plain = value if type(value) is own else plain_value_for(column, value)
+        if plain is not None:
+            found = rule(column, plain)
+            # Once they are text, the RowBatch no longer refuses bytes that are not UTF-8.
+            return found if leniency or not isinstance(plain, bytes | bytearray | memoryview) else bytes(plain)
+    except MISFITS as reason:
+        return _replaced(column, value, reason, min(leniency, Leniency.SAME_VALUE) if column.is_key else leniency)
+    if not column.nullable:
+        raise _invalid(f"column not nullable: {column.name} {column.type.name} NOT NULL")
+    return None
 
 
-def _time(column: ColumnSchema, value: Any) -> datetime.datetime:
-    """Convert a value to a datetime, by default in UTC. Text is ISO 8601, unless given as (text, format)."""
-    if isinstance(value, tuple) and len(value) == 2:
-        value = datetime.datetime.strptime(*value)
-    elif isinstance(value, str):
-        try:
-            value = datetime.datetime.strptime(value, _TIME_FORMAT)     # unlike ISO 8601, it needs no leading zeros
-        except ValueError:
-            value = fitting_value(column, value)
-    elif isinstance(value, datetime.date) and not isinstance(value, datetime.datetime):
-        value = fitting_value(column, value)
-    elif isinstance(value, int) and not isinstance(value, bool):
-        value = _EPOCH + datetime.timedelta(microseconds=value)
-    if not isinstance(value, datetime.datetime):
-        raise ValueError(f"Invalid timestamp type for column {column.name!r}: {type(value).__name__}. You must provide "
-                         "either a datetime.datetime or a string.")
-    return value.replace(tzinfo=datetime.UTC) if value.tzinfo is None else value
+def _replaced(column: ColumnSchema, value: Any, reason: Exception, leniency: Leniency) -> Any:
+    with contextlib.suppress(*MISFITS):
+        replacement = None if isinstance(reason, OverflowError) else _replacement(column, plain_value(value))
+        if replacement is not None and replacement[1] <= leniency:
+            found = RULES[column.type.name][1](column, replacement[0])
+            if replacement[1] > Leniency.SAME_VALUE:
+                # The message lacks the value, so that Python shows it only once for each line of the program.
+                warn_caller(f"column {column.name!r} ({column.type.name}): a value that {reason} is changed to fit, "
+                            "as in kudu-python; a client with strict_values=True refuses it")
+            return found
+    error = refusal(column, value, reason)
+    raise (_invalid(error.detail) if column.type.is_decimal and not isinstance(reason, TypeError) else error) from None
 
 
-def _day(column: ColumnSchema, value: Any) -> datetime.date:
-    if isinstance(value, datetime.datetime):
-        value = value.date()
-    elif isinstance(value, str):
-        value = fitting_value(column, value)
-    if not isinstance(value, datetime.date):
-        raise TypeError(f"expected datetime.date for column {column.name!r}, not {type(value).__name__}")
-    return value
+def _replacement(column: ColumnSchema, value: Any) -> tuple[Any, Leniency] | None:
+    """Return what kudu-python stores for the value, and the leniency that this needs."""
+    own = PYTHON_TYPES[column.type.name]
+    if isinstance(value, bytes) and own in (str, bool):
+        value = value.decode("utf-8", "surrogateescape")
+    if own is int and isinstance(value, int | float | Decimal):
+        return int(value), Leniency.SAME_VALUE if int(value) == value else Leniency.TRUNCATED
+    if own is float and hasattr(value, "__float__"):
+        return float(value), Leniency.SAME_VALUE if float(value) == value else Leniency.ROUNDED
+    if own is bool and _has_right_truth(value):
+        return bool(value), Leniency.SAME_VALUE if bool(value) == value else Leniency.TRUNCATED
+    if own is str and column.length and isinstance(value, str):
+        return value[:column.length], Leniency.TRUNCATED
+    if column.type.name == "DATE" and isinstance(value, datetime.datetime):
+        return value.date(), Leniency.SAME_VALUE if value.time() == datetime.time() else Leniency.TRUNCATED
+    if column.type.name == "UNIXTIME_MICROS" and isinstance(value, str | tuple):
+        text, layout = (value, _TIME_FORMAT) if isinstance(value, str) else value
+        return datetime.datetime.strptime(text, layout), Leniency.SAME_VALUE
+    return None
 
 
-_CONVERSIONS: Final[dict[str, Callable[[ColumnSchema, Any], Any]]] = {
-    "INT8": _whole, "INT16": _whole, "INT32": _whole, "INT64": _whole, "FLOAT": _real, "DOUBLE": _real, "BOOL": _bool,
-    "STRING": _text, "VARCHAR": _text, "BINARY": _bytes, "UNIXTIME_MICROS": _time, "DATE": _day,
-    "DECIMAL32": _decimal, "DECIMAL64": _decimal, "DECIMAL128": _decimal,
-}
+def _has_right_truth(value: Any) -> bool:
+    """Python takes NaN for true, and any text, even one that says no."""
+    if isinstance(value, str):
+        return not value or value.strip().lower() in _TRUE
+    return not value.is_nan() if isinstance(value, Decimal) else bool(value == value)
+
+
+def _invalid(detail: str) -> KuduInvalidArgument:
+    return KuduInvalidArgument(detail, status="Invalid argument", code=4)

@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 from kudu_storage._native.applying.decisions import cell_value, is_number
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb
-from kudu_storage.schema.plain_values import fitting_value
-from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.cell_rules import fitting_value
+from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Pairs of a column's index in the writer's schema and a raw cell, which is None for NULL.
@@ -31,7 +31,7 @@ INCREMENT: Final = Condition(increments=True)
 
 def expectation(schema: Schema, expect: Mapping[str, Any]) -> Condition:
     """Return the condition that a row has these values. Raises InvalidArgument."""
-    return Condition(tuple((position, None if value is None else cell_of(schema.columns[position], value))
+    return Condition(tuple((position, None if value is None else any_cell_of(schema.columns[position], value))
                            for position, value in _by_position(schema, expect, "expect")))
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage.errors import ConditionFailed, RowError, RowExists, RowImmutable, RowInvalid, RowNotFound
-from kudu_storage.schema.cell_text import python_value, written_text
+from kudu_storage.schema.cell_text import key_value, written_text
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
@@ -41,7 +41,7 @@ def error_of_row(schema: Schema, code: int, operation: str, key: Sequence[bytes]
                  current: Cells = ()) -> RowError:
     """Return the error with that code. `key` has the cells of the row's primary key, or none if it is incomplete."""
     cells = list(zip(schema.key_columns, key, strict=False))
-    values: dict[str, object] | None = {column.name: python_value(column, cell) for column, cell in cells} or None
+    values: dict[str, object] | None = {column.name: key_value(column, cell) for column, cell in cells} or None
     shown = "{" + ", ".join(f"{column.name!r}: {written_text(column, cell)}" for column, cell in cells) + "}"
     if code == ConditionFailed.code:
         return ConditionFailed(operation, values, reason, values_of(schema, current), key_text=shown)

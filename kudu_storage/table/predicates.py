@@ -14,6 +14,7 @@ from kudu_storage.common.arguments import values_in
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.keys import decode_key, encode_key_cell, prefix_end
+from kudu_storage.schema.plain_values import is_missing
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -139,13 +140,18 @@ class Column:
         return self.spec.name
 
     def _compare(self, kind: PredicateKind, value: Any) -> Predicate:
-        if value is None:
-            raise InvalidArgument(f"column {self.name!r} cannot be compared with None",
-                                  advice="is_null(), is_not_null()")
+        if is_missing(value):
+            raise WrongType(f"column {self.name!r} cannot be compared with None", advice="is_null(), is_not_null()")
+        if isinstance(value, list):
+            raise WrongType(f"column {self.name!r} cannot be compared with a list",
+                            advice="in_list(), or the text of a JSON array")
         if isinstance(value, Column | _Condition):
             raise WrongType(f"column {self.name!r} can only be compared with a constant value",
                             advice="filter the results")
-        return Predicate(self.name, kind, (cell_of(self.spec, value),), self.spec)
+        return Predicate(self.name, kind, (self._cell(value),), self.spec)
+
+    def _cell(self, value: Any) -> bytes:
+        return cell_of(self.spec, value)
 
     def __eq__(self, value: object) -> Predicate:       # type: ignore[override]
         return self._compare("eq", value)
@@ -174,8 +180,8 @@ class Column:
             return Predicate(self.name, "gt", (cell,), self.spec)
         if kind.name in ("INT8", "INT16", "INT32", "INT64"):
             greatest = 2**(8 * kind.width_bytes - 1) - 1
-            if value in (greatest, -greatest - 1):
-                return Predicate(self.name, "lt" if value == greatest else "gt", (cell,), self.spec)
+            if (number := int.from_bytes(cell, "little", signed=True)) in (greatest, -greatest - 1):
+                return Predicate(self.name, "lt" if number == greatest else "gt", (cell,), self.spec)
         raise InvalidArgument(f"column {self.name!r}: Kudu has no predicate for 'is not equal'",
                               advice="two scans, with < and >; or filter the results")
 

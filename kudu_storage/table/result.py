@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, MissingExtra
+from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.schema import Schema
 
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
@@ -162,6 +163,9 @@ def _exact_frame(table: Any) -> Any:
             apart[name] = column.to_pandas(types_mapper=_nullable_type)
         elif column.null_count and types.is_floating(column.type) and compute.any(compute.is_nan(column)).as_py():
             apart[name] = column.to_pandas(types_mapper=pandas.ArrowDtype)
+        elif types.is_date(column.type) and any(
+                (days or 0) not in DAYS for days in compute.min_max(column.cast("int32")).as_py().values()):
+            apart[name] = column.to_pandas(date_as_object=False)        # Python's dates cannot hold them.
     if not apart:
         return table.to_pandas()
     others = table.drop_columns(list(apart)).to_pandas()

@@ -16,7 +16,7 @@ from kudu_storage._native.columns.picked_rows import extended_rows
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RowErrors, WrongType
-from kudu_storage.schema.plain_values import fitting_value
+from kudu_storage.schema.cell_rules import fitting_value
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation

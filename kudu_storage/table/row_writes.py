@@ -100,9 +100,6 @@ class RowEncoding:
                            ) -> WriteOperation:
         raise NotImplementedError
 
-    def _checked_increment(self, record: Record) -> WriteOperation:
-        return self._checked_operation(RowOp.UPDATE, record)
-
     def _new_batch(self, schema: Schema) -> RowBatch:
         raise NotImplementedError
 
@@ -179,7 +176,7 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
             RowNotFound: The key does not exist.
             RowInvalid: A sum does not fit its column. The row was not changed.
         """
-        operation = self._checked_increment(increment_record(self._write_schema, key, amounts))
+        operation = self._checked_operation(RowOp.UPDATE, increment_record(self._write_schema, key, amounts))
         operation._condition = INCREMENT
         sums: _Sums = self._write_row(operation, timeout)
         return sums

@@ -255,26 +255,15 @@ async def test_mistakes_are_rejected_with_advice(table):
 
 
 @on_every_table
-async def test_only_the_asyncio_client_truncates_a_fraction(table):
+async def test_only_the_asyncio_client_truncates_a_fraction_and_never_in_a_key(table):
     await table.insert((3.0, "three", None))
-    if isinstance(table.target, aio.Table):
-        await table.upsert((3.9, "other", 1.5))
-        assert await table.rows() == [(3, "other", 1)]
-        return
-    for write, record in ((table.upsert, (3.9, "other")), (table.update, {"id": 3, "n": 1.5}), (table.delete, 3.9)):
-        with pytest.raises(InvalidArgument):
-            await write(record)
+    truncates = isinstance(table.target, aio.Table)
+    with pytest.warns(UserWarning, match="strict_values") if truncates else pytest.raises(InvalidArgument):
+        await table.update({"id": 3, "n": 1.5})
+    for write, *arguments in ((table.upsert, (3.9, "other")), (table.delete, 3.9), (table.increment, 3.9, {"n": 1})):
+        with pytest.raises(InvalidArgument, match="not an integer"):
+            await write(*arguments)
     with pytest.raises(InvalidArgument):
         async with table.atomic_batch() as batch:
             batch.delete((3.9,))
-    assert await table.rows() == [(3, "three", None)]
-
-
-@on_every_table(with_kudu=False)
-async def test_an_increment_on_a_cluster_truncates_its_key_as_a_session_does(table):
-    await table.insert((3, "three", 0))
-    if isinstance(table.target, kudu.Table | aio.Table):
-        assert await table.increment(3.9, {"n": 1}) == {"n": 1}
-    else:
-        with pytest.raises(InvalidArgument):
-            await table.increment(3.9, {"n": 1})
+    assert await table.rows() == [(3, "three", 1 if truncates else None)]

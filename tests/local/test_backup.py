@@ -16,6 +16,7 @@ import pytest
 from support.commands import refusal, run_ours, succeeds
 from support.models.table_histories import all_types, altered, contents, counted, hashed_ranges, ranges, rows_of, write
 from support.servers.both_engines import ENGINES, new_cluster
+from support.tablet.stored_cells import as_scanned
 from support.waiting import wait_until
 
 import kudu_storage.client as kudu
@@ -108,9 +109,9 @@ def test_what_kudus_metadata_cannot_say_is_restored_too(cluster, client, tmp_pat
                     lambda it: it.alter_column("w").immutable())
     for name, value in (("disable_compaction", "true"), ("history_max_age_sec", "9999")):
         succeeds("table", "set_extra_config", cluster.master_addresses, table.name, f"kudu.table.{name}", value)
-    assert table.upsert_arrow(pyarrow.table({
-        "id": [7, 8], "v": [b"\xff is not UTF-8", b""], "t": pyarrow.array([-2**63, 2**63 - 1], "timestamp[us]"),
-        "day": [datetime.date(1582, 10, 5), datetime.date(1582, 10, 14)]})).refused == 0
+    assert table.upsert_arrow(as_scanned(
+        table.schema, id=[7, 8], v=[b"\xff is not UTF-8", b""], t=[-2**63, 2**63 - 1],
+        day=[datetime.date(1582, 10, 5), datetime.date(1582, 10, 14)])).refused == 0
     backup_table(table, tmp_path)
     write(table, "delete", {"id": 1})
     write(table, "insert", {"id": 1, "w": "another immutable value"})

@@ -137,7 +137,8 @@ def test_a_key_that_is_too_large_fails_only_its_row(client: kudu.Client) -> None
 # -- copies ------------------------------------------------------------------------------------------------------------
 def test_a_copy_has_the_same_bytes_and_the_current_default(cluster: LocalCluster, client: kudu.Client) -> None:
     table = create(client, "places", key="string", default="old")
-    client.new_session("sync").apply(table.new_insert((b"caf\xe9", b"\xff\xfe")))
+    with pytest.warns(UserWarning, match="not UTF-8"):
+        client.new_session("sync").apply(table.new_insert((b"caf\xe9", b"\xff\xfe")))
     for number, default in enumerate(("new", None)):
         alterer = client.new_table_alterer(client.table("places"))
         column = alterer.alter_column("item")
@@ -151,7 +152,8 @@ def test_a_copy_has_the_same_bytes_and_the_current_default(cluster: LocalCluster
 
 def test_text_that_is_not_utf8_is_exported_with_the_advised_option(cluster: LocalCluster, client: kudu.Client,
                                                                    tmp_path: Path) -> None:
-    client.new_session("sync").apply(create(client, "latin").new_insert((1, b"caf\xe9")))
+    with pytest.warns(UserWarning, match="not UTF-8"):
+        client.new_session("sync").apply(create(client, "latin").new_insert((1, b"caf\xe9")))
     export = ("table", "export", cluster.master_addresses, "latin", f"--out={tmp_path / 'rows.parquet'}")
     assert "--strings-as-binary" in run_ours(*export).stderr
     assert run_ours(*export, "--strings-as-binary").returncode == 0

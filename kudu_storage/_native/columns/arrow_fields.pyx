@@ -36,7 +36,8 @@ cdef object field_of(const ArrowSchema* schema):
     format = text_of(schema.format)
     return ArrowField(name=text_of(schema.name), format=text_of(schema.dictionary.format) if is_dictionary else format,
                       nullable=bool(schema.flags & ARROW_FLAG_NULLABLE), indices=format if is_dictionary else "",
-                      metadata=metadata_of(schema.metadata))
+                      metadata=(metadata_of(schema.dictionary.metadata) if is_dictionary else {})
+                      | metadata_of(schema.metadata))
 
 
 cdef list fields_of(const ArrowSchema* schema):

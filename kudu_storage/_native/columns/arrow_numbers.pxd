@@ -27,6 +27,7 @@ cdef enum Fault:
     FAULT_FRACTION              # 3.5 for a column of whole numbers
     FAULT_NAN
     FAULT_INDEX                 # outside of its dictionary
+    FAULT_UNREADABLE            # a cell that schema/cell_rules.V2 keeps out
 
 cdef enum Number:
     NUMBER_SIGNED

@@ -26,15 +26,14 @@ class ColumnBlock:
     def from_tuples(cls, schema: Schema, rows: Iterable[Sequence[Value]]) -> ColumnBlock:
         """A block of the given rows, values as in to_tuples().
 
-        Besides: an int is taken for UNIXTIME_MICROS (microseconds since 1970), DATE (days since 1970) and decimals
-        (a whole number). Raises InvalidArgument, naming column and row, for a value that the column cannot hold.
+        Other values are converted by schema/cell_rules.py. Raises InvalidArgument, naming column and row.
         """
     def to_tuples(self) -> list[tuple[Value, ...]]:
         """The rows as Python values.
 
         int; float; bool; str for STRING and VARCHAR (bytes that are not UTF-8 become lone surrogates, Python's
         "surrogateescape", and from_tuples turns them back); bytes for BINARY; Decimal with the column's scale; date;
-        aware datetime in UTC; None. Raises Unsupported for a DATE or UNIXTIME_MICROS outside the years 1 to 9999.
+        aware datetime in UTC; None. A DATE or UNIXTIME_MICROS outside the years 1 to 9999 is an int.
         """
     def cells(self, row: int) -> list[bytes | None]:
         """The raw cells of one row, as they lie in memory."""

@@ -20,7 +20,9 @@ from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
 from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
 from kudu_storage._native.columns.integer_bytes cimport read_integer
 
-from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
+from kudu_storage.errors import BadFormat, InternalError, InvalidArgument
+from kudu_storage.schema.cell_rules import PYTHON_TYPES, refusal
+from kudu_storage.schema.raw_cells import any_cell_of
 
 cdef enum:
     WIDTH_MAX = 16                  # DECIMAL128
@@ -180,22 +182,21 @@ cdef object text_at(const ColumnBuffers* column, int64_t row):
     return PyUnicode_DecodeUTF8(<char*> column.data + column.offsets[row], size, "surrogateescape")
 
 
-cdef object datetime_at(const ColumnBuffers* column, int64_t row, object name):
+cdef object datetime_at(const ColumnBuffers* column, int64_t row):
+    """A time or a date that Python cannot represent stays a number (schema/cell_rules.V3)."""
     number = integer_at(column, row)
     try:
         return _EPOCH + datetime.timedelta(microseconds=number)
     except OverflowError:
-        raise Unsupported(f"column {name!r} row {row}: {number} microseconds since 1970 are outside the years 1 to 9999",
-                          advice="the Arrow or JSONL output, which keep the number") from None
+        return number
 
 
-cdef object date_at(const ColumnBuffers* column, int64_t row, object name):
+cdef object date_at(const ColumnBuffers* column, int64_t row):
     number = integer_at(column, row)
     try:
         return datetime.date.fromordinal(_EPOCH_DAY + number)
     except (ValueError, OverflowError):
-        raise Unsupported(f"column {name!r} row {row}: day {number} since 1970 is outside the years 1 to 9999",
-                          advice="the Arrow or JSONL output, which keep the number") from None
+        return number
 
 
 cdef object value_at(const ColumnBuffers* column, int64_t row, str kind, object schema):
@@ -207,9 +208,9 @@ cdef object value_at(const ColumnBuffers* column, int64_t row, str kind, object 
     if kind == "FLOAT" or kind == "DOUBLE":
         return float_at(column, row)
     if kind == "UNIXTIME_MICROS":
-        return datetime_at(column, row, schema.name)
+        return datetime_at(column, row)
     if kind == "DATE":
-        return date_at(column, row, schema.name)
+        return date_at(column, row)
     if kind.startswith("DECIMAL"):
         return decimal.Decimal(integer_at(column, row)).scaleb(-schema.scale, context=_EXACT)
     return integer_at(column, row)
@@ -228,88 +229,65 @@ cdef list column_values(const ColumnBuffers* column, int64_t row_count, object s
 
 
 # -- Python values to cells --------------------------------------------------------------------------------------------
-cdef object refuse(object schema, int64_t row, object value, str why):
-    return InvalidArgument(f"column {schema.name!r} ({schema.type.name}) row {row}: {value!r} {why}")
+# These three shortcut the values that plainly fit, and leave all others to schema/cell_rules.py. A `row` of -1 is none.
+cdef bytes by_rules(object schema, int64_t row, object value):
+    return any_cell_of(schema, value, None if row < 0 else row)
 
 
 cdef object stored_integer(object schema, int64_t row, object value):
     """The number that the cell holds: the integer itself, days, microseconds, or a decimal times ten to its scale."""
     cdef str kind = schema.type.name
-    if schema.type.is_decimal:
-        return unscaled(schema, row, value)
-    if kind == "UNIXTIME_MICROS" and isinstance(value, datetime.datetime):
-        if value.utcoffset() is None:
-            raise refuse(schema, row, value, "has no time zone")
-        return (value - _EPOCH) // _MICROSECOND
-    if kind == "DATE" and isinstance(value, datetime.date) and not isinstance(value, datetime.datetime):
-        return value.toordinal() - _EPOCH_DAY
-    if kind == "BOOL":
-        if not isinstance(value, bool):
-            raise refuse(schema, row, value, "is not a bool")
-        return int(value)
-    if not isinstance(value, int) or isinstance(value, bool):
-        raise refuse(schema, row, value, "is not a value of that type")
-    return value
+    given, number = type(value), None
+    if given is PYTHON_TYPES[kind]:
+        if kind == "UNIXTIME_MICROS":
+            if value.utcoffset() is not None:
+                return (value - _EPOCH) // _MICROSECOND
+        elif kind == "DATE":
+            return value.toordinal() - _EPOCH_DAY
+        else:
+            number = unscaled(schema, value) if given is decimal.Decimal else int(value)
+    if number is not None and number.bit_length() < 8 * schema.type.width_bytes:
+        return number
+    return int.from_bytes(by_rules(schema, row, value), "little", signed=True)
 
 
-cdef object unscaled(object schema, int64_t row, object value):
-    if isinstance(value, bool) or not isinstance(value, (int, decimal.Decimal)):
-        raise refuse(schema, row, value, "is not a decimal.Decimal or int")
-    value = decimal.Decimal(value)
-    if not value.is_finite():
-        raise refuse(schema, row, value, "is not finite")
+cdef object unscaled(object schema, object value):
+    if not value.is_finite() or value.adjusted() >= schema.precision - schema.scale:
+        return None
     try:
-        number = int(value.scaleb(schema.scale, context=_EXACT).to_integral_exact(context=_EXACT))
+        return int(value.scaleb(schema.scale, context=_EXACT).to_integral_exact(context=_EXACT))
     except decimal.DecimalException:
-        raise refuse(schema, row, value, f"does not fit scale {schema.scale}") from None
-    if schema.precision and abs(number) >= 10 ** schema.precision:
-        raise refuse(schema, row, value, f"has more than {schema.precision} digits")
-    return number
+        return None
 
 
 cdef bytes stored_bytes(object schema, int64_t row, object value):
-    if schema.type.name == "BINARY":
-        if not isinstance(value, (bytes, bytearray, memoryview)):
-            raise refuse(schema, row, value, "is not bytes")
-        return bytes(value)
-    if not isinstance(value, str):
-        raise refuse(schema, row, value, "is not a str")
-    if schema.length and len(value) > schema.length:
-        raise refuse(schema, row, value, f"is longer than {schema.length} characters")
-    try:
-        return value.encode("utf-8", "surrogateescape")
-    except UnicodeEncodeError:
-        raise refuse(schema, row, value, "cannot be encoded as UTF-8") from None
+    if type(value) is PYTHON_TYPES[schema.type.name] and (not schema.length or len(value) <= schema.length):
+        try:
+            return value if type(value) is bytes else (<str> value).encode("utf-8")
+        except UnicodeEncodeError:
+            pass
+    return by_rules(schema, row, value)
 
 
 cdef bytes stored_float(object schema, int64_t row, object value):
     cdef double number
     cdef float single
-    if isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise refuse(schema, row, value, "is not a float")
-    try:
+    if type(value) is float:
         number = value
-    except OverflowError:
-        raise refuse(schema, row, value, "is out of range") from None
-    if schema.type.width_bytes == 8:
-        return PyBytes_FromStringAndSize(<const char*> &number, 8)
-    single = <float> number
-    if single - single != 0 and number - number == 0:   # became infinite
-        raise refuse(schema, row, value, "is out of range")
-    return PyBytes_FromStringAndSize(<const char*> &single, 4)
+        if schema.type.width_bytes == 8:
+            return PyBytes_FromStringAndSize(<const char*> &number, 8)
+        single = <float> number
+        if single - single == 0:        # It is finite.
+            return PyBytes_FromStringAndSize(<const char*> &single, 4)
+    return by_rules(schema, row, value)
 
 
 cdef int put_fixed(ColumnBuffers* column, int64_t row, object schema, object value) except -1:
     cdef bytes cell
     if schema.type.name == "FLOAT" or schema.type.name == "DOUBLE":
         cell = stored_float(schema, row, value)
-        memcpy(column.values + row * column.width, PyBytes_AS_STRING(cell), column.width)
-        return 0
-    number = stored_integer(schema, row, value)
-    try:
-        cell = number.to_bytes(column.width, "little", signed=True)
-    except OverflowError:
-        raise refuse(schema, row, value, "is out of range") from None
+    else:
+        cell = stored_integer(schema, row, value).to_bytes(column.width, "little", signed=True)
     memcpy(column.values + row * column.width, PyBytes_AS_STRING(cell), column.width)
     return 0
 
@@ -318,7 +296,7 @@ cdef int put_cell(ColumnBuffers* column, int64_t row, object schema, object valu
     cdef bytes data
     if value is None:
         if column.validity == NULL:
-            raise refuse(schema, row, value, "is not allowed: the column is not nullable")
+            raise refusal(schema, value, ValueError("is not allowed: the column is not nullable"), row)
         column.validity[row >> 3] &= <uint8_t> ~(1 << (row & 7))
         column.null_count += 1
     elif column.kind == KIND_FIXED:

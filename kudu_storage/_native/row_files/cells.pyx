@@ -25,14 +25,14 @@ from kudu_storage._native.row_files.numerals cimport (
 from kudu_storage._native.row_files.strings cimport from_base64, from_hex, unescaped_json, unquoted
 
 from kudu_storage.errors import InternalError
+from kudu_storage.schema.cell_rules import DAYS
 
 cdef enum:
     SHORT_BYTES = 512               # the longest text of a value that is no text
     COPIED_BYTES = 16               # short texts are copied so many at a time
     DIGITS_MAX = 38
-    DAY_MIN = -719162               # the range of Kudu's DATE in days since 1970: the years 1 to 9999
-    DAY_MAX = 2932896
 
+cdef int64_t DAY_MIN = DAYS.start, DAY_MAX = DAYS.stop - 1
 cdef int64_t MICROS_PER_DAY = 86400000000
 cdef int64_t MICROS_PER_SECOND = 1000000
 # Bare numbers between these are microseconds since 1970 beyond doubt: as milliseconds they were thousands of years ahead.
@@ -244,6 +244,10 @@ cdef inline CellFault of_moment(MomentFault fault, const uint8_t* text, size_t s
     return CELL_CALENDAR if fault == MOMENT_CALENDAR else CELL_NUMBER
 
 
+cdef inline bint is_in_calendar(kudu_i128 micros) noexcept nogil:
+    return DAY_MIN * MICROS_PER_DAY <= micros < (DAY_MAX + 1) * MICROS_PER_DAY
+
+
 cdef CellFault moment_cell(const CellPlan* plan, const uint8_t* text, size_t size, int64_t* out) noexcept nogil:
     cdef Moment moment
     cdef MomentFault read = read_moment(text, size, plan.date_order, plan.century, &moment)
@@ -253,7 +257,8 @@ cdef CellFault moment_cell(const CellPlan* plan, const uint8_t* text, size_t siz
         out[0] = moment.days
         return CELL_TIME_OF_DAY if moment.micros or moment.offset_s else CELL_PUT
     out[0] = moment.days * MICROS_PER_DAY + moment.micros - moment.offset_s * MICROS_PER_SECOND
-    return CELL_PUT if moment.has_zone or plan.zone_count == 0 else to_utc(plan, out)
+    cdef CellFault fault = CELL_PUT if moment.has_zone or plan.zone_count == 0 else to_utc(plan, out)
+    return CELL_RANGE if fault == CELL_PUT and not is_in_calendar(out[0]) else fault
 
 
 cdef CellFault epoch_cell(const CellPlan* plan, const uint8_t* text, size_t size, int64_t* out) noexcept nogil:
@@ -274,7 +279,7 @@ cdef CellFault epoch_cell(const CellPlan* plan, const uint8_t* text, size_t size
     if number % (<kudu_i128> MICROS_PER_SECOND * plan.epoch_divide) != 0:
         return CELL_FINE
     number = number // (<kudu_i128> MICROS_PER_SECOND * plan.epoch_divide)
-    if number > INT64_MAX or number < -INT64_MAX:
+    if not is_in_calendar(number):
         return CELL_RANGE
     out[0] = <int64_t> number
     return CELL_PUT
@@ -319,7 +324,7 @@ cdef CellFault date_cell(const CellPlan* plan, const uint8_t* text, size_t size,
     elif not (is_json_number and whole_at_scale(&numeral, 0, &days) == CELL_PUT and DAY_MIN <= days <= DAY_MAX):
         return CELL_TIME_OF_DAY if fault == CELL_PUT or fault == CELL_FINE else fault
     out[0] = <int64_t> days
-    return CELL_PUT if DAY_MIN <= days <= DAY_MAX else CELL_RANGE
+    return CELL_PUT
 
 
 cdef CellFault slow_cell(const CellPlan* plan, const Field* field, const uint8_t* window, uint8_t* cell, bint* is_null) noexcept nogil:

@@ -21,6 +21,7 @@ cdef enum Source:
     SOURCE_BYTES32              # offsets of 32 bits
     SOURCE_BYTES64
     SOURCE_VIEW
+    SOURCE_UUID                 # 16 bytes, which become their canonical text
     SOURCE_FIXED                # bytes of a fixed size
     SOURCE_DECIMAL              # 16 bytes into any width, the scale the same
     SOURCE_CONVERTED            # numbers of another type
@@ -36,6 +37,9 @@ cdef struct Plan:
     Conversion conversion       # SOURCE_CONVERTED
     uint32_t index_width        # bytes of an index into a dictionary; 0: there is none
     bint index_signed
+    bint checks_readable        # bytes must be UTF-8, and a time must be from `least` to `greatest`
+    int64_t least
+    int64_t greatest
     # of the array in hand
     const uint8_t* validity
     int64_t offset

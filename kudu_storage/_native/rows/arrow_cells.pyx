@@ -7,15 +7,16 @@ from libc.string cimport memcpy
 
 from kudu_storage._native.columns.arrow_abi cimport ArrowArray
 from kudu_storage._native.columns.arrow_numbers cimport (
-    FAULT_INDEX, FAULT_INEXACT, FAULT_MEMORY, FAULT_NONE, FAULT_NULL, FAULT_RANGE, FAULT_TOO_LARGE, FAULT_TOO_LONG, Fault,
-    convert,
+    FAULT_INDEX, FAULT_INEXACT, FAULT_MEMORY, FAULT_NONE, FAULT_NULL, FAULT_RANGE, FAULT_TOO_LARGE, FAULT_TOO_LONG,
+    FAULT_UNREADABLE, Fault, convert,
 )
 from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_room
-from kudu_storage._native.encoding.utf8 cimport characters_of
+from kudu_storage._native.encoding.utf8 cimport characters_of, is_utf8
 from kudu_storage._native.rows.request cimport BatchColumn, RowBatch
 
 cdef enum:
     CELL_ROOM_BYTES = 16        # the widest cell in an operation
+    UUID_TEXT_BYTES = 36
 
 
 # -- arrays ------------------------------------------------------------------------------------------------------------
@@ -230,6 +231,8 @@ cdef Fault put_integer(const Plan* plan, int64_t at, RowBatch batch, const Batch
         bound = <int64_t> 1 << (8 * column.width - 1)
         if number >= bound or number < -bound:
             return FAULT_RANGE
+    if plan.checks_readable and not plan.least <= number <= plan.greatest:
+        return FAULT_UNREADABLE
     wide[0] = number
     wide[1] = -1 if number < 0 else 0
     put_fixed(batch, wide, column.width)
@@ -251,6 +254,17 @@ cdef Fault put_decimal(const Plan* plan, int64_t at, RowBatch batch, const Batch
     return FAULT_NONE
 
 
+cdef void format_uuid(const uint8_t* uuid, uint8_t* out) noexcept nogil:
+    cdef const char* digits = b"0123456789abcdef"
+    cdef int i
+    for i in range(16):
+        if i in (4, 6, 8, 10):
+            out[0] = c'-'
+            out += 1
+        out[0], out[1] = <uint8_t> digits[uuid[i] >> 4], <uint8_t> digits[uuid[i] & 15]
+        out += 2
+
+
 cdef Fault put_bytes_at(const Plan* plan, int64_t at, RowBatch batch, const BatchColumn* column) noexcept nogil:
     cdef const uint8_t* data
     cdef size_t size
@@ -258,12 +272,16 @@ cdef Fault put_bytes_at(const Plan* plan, int64_t at, RowBatch batch, const Batc
     cdef int32_t[2] short_offsets
     cdef int64_t[2] long_offsets
     cdef uint64_t[2] place
+    cdef uint8_t[UUID_TEXT_BYTES] text
     if plan.source == SOURCE_BYTES32:
         memcpy(short_offsets, plan.values + 4 * at, 8)
         data, size = plan.data + short_offsets[0], <size_t> (short_offsets[1] - short_offsets[0])
     elif plan.source == SOURCE_BYTES64:
         memcpy(long_offsets, plan.values + 8 * at, 16)
         data, size = plan.data + long_offsets[0], <size_t> (long_offsets[1] - long_offsets[0])
+    elif plan.source == SOURCE_UUID:
+        format_uuid(plan.values + 16 * at, text)
+        data, size = &text[0], UUID_TEXT_BYTES
     elif plan.source == SOURCE_FIXED:
         data, size = plan.values + at * plan.source_width, plan.source_width
     else:
@@ -275,6 +293,8 @@ cdef Fault put_bytes_at(const Plan* plan, int64_t at, RowBatch batch, const Batc
             data = <const uint8_t*> plan.buffers[2 + view[2]] + view[3]
     if size > column.cell_bytes_max:
         return FAULT_TOO_LARGE
+    if plan.checks_readable and not is_utf8(data, size):
+        return FAULT_UNREADABLE
     if column.characters_max and size > column.characters_max and characters_of(data, size) > column.characters_max:
         return FAULT_TOO_LONG
     place[0], place[1] = batch.indirect.size, size

@@ -1,30 +1,21 @@
 """Plans the conversion of an Arrow column to a tablet's column, once for each stream.
 
-| a tablet's column | Arrow's types that it takes |
-| --- | --- |
-| INT8 to INT64 | integers, decimals and reals; each value must be a whole number in range |
-| FLOAT, DOUBLE | reals; integers and decimals that do not lose digits |
-| DECIMAL | decimals, integers, and reals by their shortest decimal form |
-| STRING, VARCHAR | text and bytes of every layout |
-| BINARY | bytes of every layout |
-| UNIXTIME_MICROS | timestamps of each unit and zone (without one: UTC), dates |
-| DATE | dates; timestamps at midnight, in UTC or without a zone |
-| BOOL | bool |
-
-Dictionaries of any of them count as their values. Any other type is planned as SOURCE_NONE.
+The rules are those of schema/cell_rules.py, except that a time or a date cannot be given as text or as a number. A
+dictionary counts as its values. A type that does not fit is planned as SOURCE_NONE.
 """
 from libc.stdint cimport int64_t
 from libc.string cimport memset
 
 from kudu_storage._native.rows.arrow_cells cimport (
     SOURCE_BIT, SOURCE_BYTES32, SOURCE_BYTES64, SOURCE_CONVERTED, SOURCE_DECIMAL, SOURCE_DOUBLE, SOURCE_FIXED, SOURCE_FLOAT,
-    SOURCE_NONE, SOURCE_NULL, SOURCE_SIGNED, SOURCE_UNSIGNED, SOURCE_VIEW, Plan,
+    SOURCE_NONE, SOURCE_NULL, SOURCE_SIGNED, SOURCE_UNSIGNED, SOURCE_UUID, SOURCE_VIEW, Plan,
 )
 from kudu_storage._native.columns.arrow_numbers cimport plan_conversion
 
 from kudu_storage.schema.arrow_types import (
     BINARIES, PER_SECOND, REALS, SIGNED, TEXTS, UNSIGNED, UTC_NAMES, decimal_of, is_time,
 )
+from kudu_storage.schema.cell_rules import DAYS, MICROS
 
 cdef enum:
     MICROS_PER_SECOND = 1000000
@@ -46,20 +37,26 @@ cdef int plan_column(Plan* plan, object column, object field, int64_t child) exc
     elif field.format == "n":
         plan.source = SOURCE_NULL
     elif column.type.is_binary:
-        plan_bytes(plan, column.type.name == "BINARY", field.format)
+        plan_bytes(plan, column.type.name == "BINARY", field)
     elif column.type.name == "BOOL":
         plan.source = SOURCE_BIT if field.format == "b" else SOURCE_NONE
     elif column.type.name == "UNIXTIME_MICROS":
         plan_time(plan, field.format)
+        plan.checks_readable, plan.least, plan.greatest = True, MICROS.start, MICROS.stop - 1
     elif column.type.name == "DATE":
         plan_date(plan, field.format)
+        plan.checks_readable, plan.least, plan.greatest = True, DAYS.start, DAYS.stop - 1
     else:
         plan_number(plan, column, field.format)
     return 0
 
 
-cdef int plan_bytes(Plan* plan, bint bytes_only, str format) except -1:
-    if format in BINARIES or (format in TEXTS and not bytes_only):
+cdef int plan_bytes(Plan* plan, bint bytes_only, object field) except -1:
+    cdef str format = field.format
+    plan.checks_readable = not (bytes_only or format in TEXTS or field.is_uuid)     # Arrow's text is UTF-8 by definition.
+    if field.is_uuid and not bytes_only:
+        plan.source = SOURCE_UUID
+    elif format in BINARIES or (format in TEXTS and not bytes_only):
         plan.source = _LAYOUTS[format]
     elif format.startswith("w:"):
         plan.source, plan.source_width = SOURCE_FIXED, int(format[2:])

@@ -5,6 +5,8 @@
  A3  A column of a type that does not fit is refused at the first array in which it has a value. Libraries have to guess
      the type of a column without values: pandas takes an empty column of a CSV file for doubles.
  A4  Inserts leave the auto-incrementing column to the servers, also when the stream has it.
+ A5  Cells that schema/cell_rules.V2 refuses pass as the keys of updates and deletes, and in a column that a scan has
+     marked, so that copies and restores are exact. Another library may keep the mark on new values, so its streams warn.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -21,13 +23,15 @@ from kudu_storage._native.rows.arrow_cells cimport (
 from kudu_storage._native.columns.arrow_fields cimport field_of
 from kudu_storage._native.columns.arrow_numbers cimport (
     FAULT_FRACTION, FAULT_INDEX, FAULT_INEXACT, FAULT_MEMORY, FAULT_NAN, FAULT_NONE, FAULT_NULL, FAULT_RANGE, FAULT_TOO_LARGE,
-    FAULT_TOO_LONG, Fault,
+    FAULT_TOO_LONG, FAULT_UNREADABLE, Fault,
 )
 from kudu_storage._native.rows.arrow_plans cimport plan_column
 from kudu_storage._native.rows.request cimport RowBatch
 
 from kudu_storage.schema.arrow_types import cell_words, decimal_of
+from kudu_storage.schema.cell_rules import NOT_UTF8, warn_of_unreadable
 from kudu_storage.schema.frames import exported, is_nameless_index
+from kudu_storage.schema.plain_values import OUTSIDE_CALENDAR
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.errors import InvalidArgument
 
@@ -35,7 +39,7 @@ _FAULTS = {FAULT_RANGE: "is out of range", FAULT_NULL: "is NULL, and the column 
            FAULT_TOO_LARGE: "is larger than the maximum cell size", FAULT_TOO_LONG: "has too many characters",
            FAULT_INEXACT: "would lose digits", FAULT_FRACTION: "does not fit: it is not an integer",
            FAULT_NAN: "does not fit: only NULL can represent a missing value",
-           FAULT_INDEX: "is not in its dictionary"}
+           FAULT_INDEX: "is not in its dictionary", FAULT_UNREADABLE: OUTSIDE_CALENDAR}
 
 # Of the last stream: the tablet's columns, its shape, its plans before they point at an array, its fields. Streams of one
 # shape tend to follow each other, and planning costs more than encoding a hundred rows. Replaced as a whole.
@@ -209,8 +213,21 @@ cdef class ArrowRows:
             self.at.end = end
             if fault == FAULT_MEMORY:
                 raise MemoryError()
-            if fault != FAULT_NONE:
+            if fault == FAULT_UNREADABLE and self._admits_unreadable(self.at.fault_column):
+                self.plans[self.at.fault_column].checks_readable = False
+            elif fault != FAULT_NONE:
                 raise self._refusal(fault)
+        return True
+
+    cdef bint _admits_unreadable(self, int32_t i) except -1:
+        """Decides A5 for a column, at its first such cell."""
+        column = self.described[i]
+        if column.is_key and not RowOp(self.at.op).is_insert:
+            return True
+        if not self.fields[i].is_copy_for(column.type.name):
+            return False
+        if not type(self.source).__module__.startswith("kudu_storage."):
+            warn_of_unreadable(column)
         return True
 
     cdef object _refusal(self, Fault fault):
@@ -223,7 +240,9 @@ cdef class ArrowRows:
         if at >= 0 and plan.source_width:
             value = cell_words(field.format, PyBytes_FromStringAndSize(<const char*> plan.values + at * plan.source_width,
                                                                        plan.source_width))
-        if fault == FAULT_INEXACT and column.type.name == "DATE":
+        if fault == FAULT_UNREADABLE and column.type.is_binary:
+            words = NOT_UTF8
+        elif fault == FAULT_INEXACT and column.type.name == "DATE":
             words = "does not fit: it has a time of day"
         elif fault == FAULT_INEXACT and field.format.startswith("d:") and column.type.is_decimal:
             words += f": it has scale {decimal_of(field.format)[1]}, the column {column.scale}"

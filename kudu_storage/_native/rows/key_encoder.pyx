@@ -9,7 +9,6 @@ from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
 
 from collections.abc import Mapping
 
-from kudu_storage.schema.plain_values import fitting_value
 from kudu_storage.errors import InvalidArgument
 
 cdef extern from "Python.h":
@@ -72,13 +71,8 @@ cdef class KeyEncoder:
             number = PyLong_AsLongLongAndOverflow(value, &overflow)
             if not overflow and (width == 8 or -(1LL << (8 * width - 1)) <= number < 1LL << (8 * width - 1)):
                 return PyBytes_FromStringAndSize(<const char*> &number, width)
-        value = fitting_value(self.described[i], value)
         if value is None:
             raise InvalidArgument(f"key column {self.described[i].name!r} cannot be NULL")
         if width == 0:
-            return stored_bytes(self.described[i], 0, value)
-        try:
-            return stored_integer(self.described[i], 0, value).to_bytes(width, "little", signed=True)
-        except OverflowError:
-            raise InvalidArgument(f"column {self.described[i].name!r} ({self.described[i].type.name}): {value!r} is out "
-                                  "of range") from None
+            return stored_bytes(self.described[i], -1, value)
+        return stored_integer(self.described[i], -1, value).to_bytes(width, "little", signed=True)

@@ -13,7 +13,7 @@ from kudu_storage._native.wal.batch cimport Batch, batch_release
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
 from kudu_storage.common.limits import CLIENT_CELL_BYTES_MAX
-from kudu_storage.schema.plain_values import PYTHON_TYPES, check_day, fitting_value
+from kudu_storage.schema.cell_rules import PYTHON_TYPES, fitting_value, storable_value
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.errors import InternalError, InvalidArgument
@@ -21,6 +21,7 @@ from kudu_storage.errors import InternalError, InvalidArgument
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
     const char* PyUnicode_AsUTF8AndSize(object text, Py_ssize_t* size) except NULL
+    int PyUnicode_KIND(object text)     # the bytes of each character
 
 cdef enum:
     OP_WRITE = 3
@@ -62,7 +63,20 @@ cdef object _measured_wrong():
 
 
 cdef object _UNSET = UNSET
-cdef object _DATE = PYTHON_TYPES["DATE"]
+cdef object _DATETIME = PYTHON_TYPES["UNIXTIME_MICROS"]
+cdef frozenset _INSERTS = frozenset([int(op) for op in RowOp if op.is_insert])
+
+
+cdef inline bint _may_be_unreadable(object value) except -1:
+    """Whether schema/cell_rules.V2 can concern a value that already has its column's Python type."""
+    cdef Py_UCS4 character
+    if type(value) is not str:
+        return type(value) is _DATETIME and not 1 < value.year < 9999
+    if PyUnicode_KIND(value) > 1:
+        for character in <str> value:
+            if 0xD800 <= <uint32_t> character <= 0xDFFF:
+                return True
+    return False
 
 
 cdef object _COPIED = object()      # in place of a schema: empty_copy() describes the columns
@@ -164,8 +178,7 @@ cdef class RowBatch:
         if column.is_plain_integer and PyLong_CheckExact(value):
             number = PyLong_AsLongLongAndOverflow(value, &overflow)
             if overflow or (column.width < 8 and not -(1LL << (8 * column.width - 1)) <= number < 1LL << (8 * column.width - 1)):
-                raise InvalidArgument(f"column {self.described[i].name!r} ({self.described[i].type.name}): {value!r} is "
-                                      "out of range")
+                number = stored_integer(self.described[i], self.count, value)       # It raises the rule's error.
             buffer_append(&self.rows, <const uint8_t*> &number, column.width)       # little-endian, as the machine
         elif column.is_text and type(value) is str and not column.characters_max and value.isascii():
             text = PyUnicode_AsUTF8AndSize(value, &size)
@@ -186,11 +199,7 @@ cdef class RowBatch:
         return 0
 
     cdef bytes _integer_cell(self, int32_t i, object value):
-        described = self.described[i]
-        try:
-            return stored_integer(described, self.count, value).to_bytes(described.type.width_bytes, "little", signed=True)
-        except OverflowError:
-            raise InvalidArgument(f"column {described.name!r} ({described.type.name}): {value!r} is out of range") from None
+        return stored_integer(self.described[i], self.count, value).to_bytes(self.columns[i].width, "little", signed=True)
 
     cdef int _check_size(self, int32_t i, Py_ssize_t size) except -1:
         if <size_t> size > self.columns[i].cell_bytes_max:
@@ -200,11 +209,11 @@ cdef class RowBatch:
 
     cdef int _set(self, int32_t i, object value, Py_ssize_t head) except -1:
         cdef uint8_t* bitmaps = self.rows.data + head + 1
-        if value is not None and type(value) is not <object> PyList_GET_ITEM(self.python_types, i):
-            value = fitting_value(self.described[i], value, self.count)
-            # A delete may name any key, so that a row that was stored with such a day can be removed.
-            if <object> PyList_GET_ITEM(self.python_types, i) is _DATE and not RowOp(self.rows.data[head]).is_delete:
-                check_day(self.described[i], value)
+        if value is not None and (type(value) is not <object> PyList_GET_ITEM(self.python_types, i)
+                                  or _may_be_unreadable(value)):
+            # The key of an update or a delete only finds its row.
+            convert = storable_value if i >= self.key_count or self.rows.data[head] in _INSERTS else fitting_value
+            value = convert(self.described[i], value, self.count)
         if value is None and not self.columns[i].nullable:
             raise InvalidArgument(f"column {self.described[i].name!r} ({self.described[i].type.name}) is not nullable")
         bitmaps[i >> 3] |= <uint8_t> (1 << (i & 7))

@@ -12,7 +12,7 @@ from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.builder import without_column_ids
-from kudu_storage.schema.cell_text import python_value
+from kudu_storage.schema.cell_text import key_value
 from kudu_storage.schema.schema import Schema
 
 _PLAIN_TYPES = frozenset({int, str, bytes})
@@ -100,6 +100,4 @@ class GuestRows:
         keys = self._keys
         if keys is None or keys[0] is not schema:
             keys = self._keys = schema, KeyEncoder(RowLayout(schema))
-        return tuple(cell.decode(errors="surrogateescape") if column.type.name in ("STRING", "VARCHAR")
-                     else python_value(column, cell)
-                     for column, cell in zip(schema.key_columns, keys[1].cells_of(key), strict=True))
+        return tuple(map(key_value, schema.key_columns, keys[1].cells_of(key)))

@@ -9,6 +9,7 @@ C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE c
 """
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -16,10 +17,12 @@ from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_c
 from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
 from kudu_storage.errors import WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
+from kudu_storage.query.dml.uuids import uuid_texts
 from kudu_storage.query.sql_text import literal
 from kudu_storage.query.sql_text.columns import sql_type
 from kudu_storage.schema.arrow_types import PER_SECOND, UTC_NAMES
-from kudu_storage.schema.plain_values import DAYS
+from kudu_storage.schema.cell_rules import DAYS
+from kudu_storage.schema.plain_values import OUTSIDE_CALENDAR
 from kudu_storage.schema.schema import ColumnSchema
 
 _SECONDS_PER_DAY: Final = 86_400
@@ -27,7 +30,7 @@ _EXACT_INTEGER_MAX: Final = 2**53 - 1
 _MORE_THAN_15_DIGITS: Final = r"^-?[0.]*[1-9](\.?\d){14}[\d.]*[1-9]"
 _ROUNDS: Final = " without an explicit CAST, which may round"
 _OUT_OF_RANGE: Final = ": it is out of range"
-_OUTSIDE_CALENDAR: Final = ": it is outside the years 1 to 9999"
+_OUTSIDE_CALENDAR: Final = f": it {OUTSIDE_CALENDAR}"
 _TEXT_REASONS: Final = {
     **dict.fromkeys(("fraction", "digits", "cut off", "fine", "time of day"), _ROUNDS),
     "range": _OUT_OF_RANGE, "calendar": ": there is no such date or time in the years 1 to 9999",
@@ -37,6 +40,8 @@ _TEXT_REASONS: Final = {
 _FURTHER_TIMES: Final = r"^\s*(\d{3}[^.]*(\.\d{0,6}0*(\D.*)?)?|(?i:epoch)\s*)$"
 _FURTHER_INTEGERS: Final = r"^\s*0[xXbB]"
 _FURTHER_REALS: Final = r"^\s*[-+]?((?i:inf|infinity|nan)|[\d_.]{1,38})\s*$"
+_ZONE: Final = "SELECT current_setting('TimeZone')"
+_reported_zones: set[str] = set()
 
 
 class Converter:
@@ -52,6 +57,7 @@ class Converter:
         from pyarrow import compute
 
         self._compute, self._new_cursor, self._zone = compute, new_cursor, zone
+        self.text_names: set[str] = set()       # of the table's text columns, which strings_as_binary shows as BINARY
 
     def type_of(self, column: ColumnSchema) -> Any:
         """Return the Arrow type of a column's converted values."""
@@ -66,6 +72,9 @@ class Converter:
         """Return an array in the column's type. Raises WrongType if no value of its type could fit."""
         if self._arrow.types.is_dictionary(values.type):
             values = values.dictionary_decode()
+        if (texts := uuid_texts(values)) is not None:
+            is_binary = column.type.name == "BINARY" and column.name not in self.text_names
+            values = self._evaluated("unhex(replace(#1, '-', ''))", texts) if is_binary else texts
         target = self.type_of(column)
         match self._family(values.type), self._family(target):
             case "null", _:
@@ -184,7 +193,21 @@ class Converter:
     def _from_local(self, values: Any) -> Any:
         """Return the instants of times without a zone (C3)."""
         instants = values if self._zone in UTC_NAMES else self._evaluated("#1::TIMESTAMPTZ", values)
+        if instants is not values and values.null_count < len(values):
+            self._report_inherited_zone()
         return instants.cast(self._arrow.timestamp("us", "UTC"))
+
+    def _report_inherited_zone(self) -> None:
+        """Say once in a process that C3 differs from all other writes, unless the connection has chosen its zone."""
+        if self._zone in _reported_zones:
+            return
+        with self._new_cursor() as cursor:
+            if cursor.execute(_ZONE).fetchall() != [(self._zone,)]:
+                return
+        _reported_zones.add(self._zone)
+        logging.getLogger(__name__).warning(
+            "SQL takes a time without a zone in the connection's TimeZone %s, but rows, frames and predicates take it "
+            "in UTC; try: a time with its offset, or SET TimeZone = 'UTC'", self._zone)
 
     # -- arrays --------------------------------------------------------------------------------------------------------
     def _array(self, kind: Any, cells: bytes, like: Any) -> Any:
@@ -199,7 +222,7 @@ class Converter:
     def _evaluated(self, expression: str, values: Any) -> Any:
         """Return the values of one of DuckDB's expressions, in the statement's time zone."""
         with self._new_cursor() as cursor:
-            if cursor.execute("SELECT current_setting('TimeZone')").fetchall() != [(self._zone,)]:
+            if cursor.execute(_ZONE).fetchall() != [(self._zone,)]:
                 cursor.execute(f"SET TimeZone = {literal(self._zone)}")
             # One array is read by one thread, so it keeps its order even without preserve_insertion_order.
             rows = cursor.from_arrow(self._arrow.table({"value": values})).project(expression)

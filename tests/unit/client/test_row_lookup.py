@@ -12,7 +12,6 @@ from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
 from kudu_storage._native.rows.wanted_keys import RowLookup
 from kudu_storage.client.cluster.tablet_scan import block_of, projection_of
 from kudu_storage.client.cluster.wire_predicates import put_keys
-from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse
 
@@ -46,12 +45,7 @@ def test_a_response_is_decoded_as_that_of_a_scan_or_not_at_all() -> None:
         part = parts[which := luck.randrange(len(parts))]
         at = luck.randrange(len(part))
         parts[which] = part[:at] + luck.choice([b"", part[at:], *[luck.randbytes(1) + part[at + 1:]] * 4])
-        try:
-            found = LOOKUP.parse(parts[0], parts[1:])
-        except KuduStorageError:        # a value that Python cannot hold
-            with pytest.raises(KuduStorageError):
-                block_of(SCHEMA, pb.ScanResponsePB.FromString(parts[0]), parts[1:]).to_tuples()
-            continue
+        found = LOOKUP.parse(parts[0], parts[1:])
         if found is not None:
             response, decoded_count = pb.ScanResponsePB.FromString(parts[0]), decoded_count + 1
             assert not response.HasField("error") and not response.has_more_results

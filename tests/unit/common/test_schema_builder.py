@@ -82,7 +82,7 @@ def _key_twice(b: SchemaBuilder) -> None:
     (lambda b: b.add_column("x", kudu.varchar), "no length provided"),
     (lambda b: b.add_column("x", kudu.string, length=3), "length is not valid"),
     (lambda b: b.add_column("x", kudu.int8, default=128), "out of range"),
-    (lambda b: b.add_column("x", kudu.string, default=b"x"), "cannot hold"),
+    (lambda b: b.add_column("x", kudu.string, default=5), "cannot hold"),
     (lambda b: b.add_column("x", kudu.float, default="1"), "cannot hold"),
     (lambda b: b.add_column("x", kudu.int8, block_size=-1), "block size of -1"),
     (lambda b: b.add_column("x", kudu.int8, block_size=(16 << 20) + 1), "servers cannot read larger"),

@@ -221,7 +221,7 @@ def test_numpy_and_pandas_scalars_are_keys_values_and_predicates(tablet: Tablet)
     ("i8", np.int64(300), "out of range"), ("real", 2**53 + 1, "lose digits"),
     ("single", np.int64(2**24 + 1), "lose digits"),
     ("price", Decimal("2.555"), "does not fit scale 2"), ("at", pd.Timestamp(1001, unit="ns"), "lose digits"),
-    ("at", np.datetime64(1001, "ns"), "lose digits"), ("at", datetime.datetime(2020, 1, 1), "no time zone"),
+    ("at", np.datetime64(1001, "ns"), "lose digits"),
     ("day", datetime.datetime(2020, 1, 1, 5), "time of day"),
     ("i64", np.timedelta64(5, "s"), "not a value of that type"),
     ("i64", np.array([1, 2]), "not a value of that type"), ("flag", np.int64(1), "not a bool"),

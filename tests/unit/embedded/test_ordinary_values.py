@@ -75,11 +75,13 @@ def test_the_missing_value_of_each_library_is_null(tablet: Tablet, name: str) ->
             TABLE[name] == missing      # noqa: B015
 
 
-@pytest.mark.parametrize("value", [float("nan"), "false", "False", "0"])
+@pytest.mark.parametrize("value", [float("nan"), "false", "False", "0", "nein", b"0"])
 def test_the_client_never_stores_true_for_a_missing_or_false_value(value: Any) -> None:
     with pytest.raises(InvalidArgument, match=r"'flag' \(BOOL\) cannot hold"):
         client_row({"flag": value})
-    assert [client_row({"flag": given})["flag"] for given in (1, 0, "true")] == [True, False, True]
+    assert [client_row({"flag": given})["flag"] for given in (1, 0)] == [True, False]
+    with pytest.warns(UserWarning, match="is not a bool"):
+        assert client_row({"flag": "true"}) == {"flag": True}
 
 
 @pytest.mark.frames

@@ -182,7 +182,7 @@ def test_a_full_session_refuses_new_operations_and_keeps_buffered_ones(tablet: T
 @pytest.mark.parametrize(("record", "words"), [
     ({"id": "x"}, "'id' .*is not a value of that type"), ({"id": 2**63}, "out of range"),
     ("text", "not a valid record"),
-    ({"id": 1, "n": 2**31}, "out of range"), ({"id": 1, "name": b"x"}, "is not a str"), ({"id": True}, "not a value"),
+    ({"id": 1, "n": 2**31}, "out of range"), ({"id": 1, "name": 5}, "is not a str"), ({"id": True}, "not a value"),
     ({"id": 1, "nme": 1}, "no column named 'nme'"), ({"id": 1, "n": None}, "not nullable"),
     ({"id": 1, "name": "x" * 65_537}, "65537 bytes"), ((1, 2, 3, 4, 5), "5 values"),
     ({"id": 1, "once": 128}, "out of range"),

@@ -12,7 +12,7 @@ from hypothesis import given
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import Schema
 
 
@@ -74,24 +74,22 @@ def test_a_block_without_columns_has_rows() -> None:
 
 
 @pytest.mark.parametrize("number", [2**63 - 1, -2**63, 253402300800000000, -62135596800000001])
-def test_times_outside_datetime_are_refused_and_never_wrapped(number: int) -> None:
-    with pytest.raises(Unsupported, match=rf"column 'c' row 1: {number} microseconds"):
-        one_column("UNIXTIME_MICROS", 0, number).to_tuples()
+def test_times_outside_datetime_stay_numbers(number: int) -> None:
+    assert one_column("UNIXTIME_MICROS", number).to_tuples() == [(number,)]
 
 
 @pytest.mark.parametrize("day", [2932897, -719163, 2**31 - 1, -2**31])
-def test_days_outside_date_are_refused(day: int) -> None:
-    with pytest.raises(Unsupported, match=f"column 'c' row 0: day {day} "):
-        one_column("DATE", day).to_tuples()
+def test_days_outside_date_stay_numbers(day: int) -> None:
+    assert one_column("DATE", day).to_tuples() == [(day,)]
 
 
 @pytest.mark.parametrize(("kind", "value"), [
-    ("INT8", 128), ("INT8", -129), ("INT64", 2**63), ("INT32", 1.0), ("INT32", "1"), ("INT32", True),
+    ("INT8", 128), ("INT8", -129), ("INT64", 2**63), ("INT32", 1.5), ("INT32", "1"), ("INT32", True),
     ("BOOL", 1), ("FLOAT", 1e39), ("FLOAT", "1"), ("DOUBLE", 10**400), ("DOUBLE", True),
-    ("STRING", b"x"), ("STRING", "\ud800"), ("BINARY", "x"),
-    ("DATE", datetime(2020, 1, 1)), ("UNIXTIME_MICROS", datetime(2020, 1, 1)), ("UNIXTIME_MICROS", 2**63),
+    ("STRING", 5), ("STRING", "\ud800"), ("BINARY", "x"),
+    ("DATE", datetime(2020, 1, 1, 5)), ("UNIXTIME_MICROS", 1.0), ("UNIXTIME_MICROS", 2**63),
     ("DECIMAL32", Decimal("0.001")), ("DECIMAL32", Decimal("10000000")), ("DECIMAL32", Decimal("NaN")),
-    ("DECIMAL32", 1.5), ("DECIMAL128", Decimal(10) ** 28), ("DECIMAL64", Decimal("1E+1000")),
+    ("DECIMAL32", 1.555), ("DECIMAL128", Decimal(10) ** 28), ("DECIMAL64", Decimal("1E+1000")),
 ])
 def test_a_value_that_the_column_cannot_hold_is_refused(kind: str, value: Any) -> None:
     with pytest.raises(InvalidArgument, match=rf"column 'c' \({kind}\) row 1"):

@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import pyarrow
 import pytest
+from support.tablet.stored_cells import as_scanned
 
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
@@ -108,5 +109,5 @@ def test_a_default_in_an_early_year_is_written(tmp_path):
 
 def test_a_row_with_a_key_that_cannot_be_read_back_can_be_deleted(tmp_path):
     with Tablet.create(tmp_path / "t", schema_of({"day": "date key"}), table_name="t") as dated:
-        dated.insert_arrow(pyarrow.table({"day": pyarrow.array([2**31 - 1], "int32").cast("date32")}))
+        dated.insert_arrow(as_scanned(dated.schema, day=[2**31 - 1]))
         assert (dated.sql("delete from t", writable=True).fetchall(), dated.count()) == ([(1,)], 0)

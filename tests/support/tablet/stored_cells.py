@@ -1,0 +1,12 @@
+"""Rows with cells that only Kudu and earlier releases accept."""
+from __future__ import annotations
+
+from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.columns.block import ColumnBlock
+
+
+def as_scanned(schema, **columns):
+    """Return a frame as a scan of another table gives it, which a write takes without looking at its cells."""
+    projection = schema.project(list(columns))
+    block = ColumnBlock.from_tuples(projection, zip(*columns.values(), strict=True))
+    return ArrowStream(projection, [block], strings_as_binary=True)
