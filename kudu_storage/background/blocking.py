@@ -4,17 +4,24 @@ The work runs in the event loop's default executor, which a server sizes itself.
 that one for any time, so a loop has another executor for as long as a RaftReplica runs in it.
 
 A thread cannot be cancelled. So a caller that is cancelled leaves its work running, unless it uses `to_the_end()`.
+Work that may wait for another process or for a transaction uses `withdrawable()`, which ends those waits.
 """
 from __future__ import annotations
 
 import contextlib
 import contextvars
+import math
+import sys
 import threading
+import time
 import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage.common.time_limits import given_up_when
+from kudu_storage.errors import Unsupported
+from kudu_storage.process.process_end import main_has_ended
 
 if TYPE_CHECKING:
     import concurrent.futures
@@ -24,17 +31,52 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 # Threads start on demand, and a replica has only a few jobs at a time, so no job waits for another one.
 _THREADS_MAX: Final = 1024
+CLOSING_PATIENCE_S: Final = 1.0     # for another process, before closing drops the writes that wait for it
 _executors: weakref.WeakValueDictionary[AbstractEventLoop, Executor] = weakref.WeakValueDictionary()
+
+
+def current_loop() -> AbstractEventLoop | None:
+    """Return the event loop that is running in this thread, if there is one."""
+    find = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)       # Another thread may be importing it.
+    return None if find is None else find()
+
+
+def running_loop() -> AbstractEventLoop:
+    """Like `current_loop()`, but raise Unsupported, which is a RuntimeError, if there is none."""
+    if (loop := current_loop()) is None:
+        raise Unsupported("this call needs a running event loop of asyncio, and does not support trio",
+                          intact="it had no effect",
+                          advice="under trio, `await log.append()`, or a blocking method in trio.to_thread.run_sync()")
+    return loop
 
 
 def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
               loop: AbstractEventLoop | None = None) -> Future[_T]:
     """Start the function in a thread, with the caller's context variables. `loop` defaults to the running one."""
-    import asyncio
-
-    loop = loop or asyncio.get_running_loop()
+    loop = loop or running_loop()
     return loop.run_in_executor(executor or _executors.get(loop), contextvars.copy_context().run, _call, function,
                                 arguments, loop)
+
+
+def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
+                 is_given_up: Callable[[], bool] | None = None) -> Future[_T]:
+    """Like `in_thread()`, but the function's waits end once no task can get its result (common/time_limits.py).
+
+    Args:
+        is_given_up: Says so, in the thread. By default, the cancellation of the returned future does.
+    """
+    def is_cancelled() -> bool:
+        return reference is not None and (found := reference()) is not None and found.cancelled()
+
+    def is_unwanted() -> bool:
+        return (is_given_up or is_cancelled)() or loop.is_closed() or (not loop.is_running() and main_has_ended())
+
+    loop = running_loop()
+    reference: weakref.ref[Future[_T]] | None = None        # The future's error refers to the thread's frames.
+    with given_up_when(is_unwanted):
+        future = in_thread(function, *arguments, executor=executor, loop=loop)
+    reference = weakref.ref(future)
+    return future
 
 
 def wrap_future(future: concurrent.futures.Future[_T]) -> Future[_T]:
@@ -49,14 +91,30 @@ def wrap_future(future: concurrent.futures.Future[_T]) -> Future[_T]:
 
 async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
     """Like `in_thread()`, but a cancellation takes effect only once the function has ended."""
+    return await _ended(in_thread(function, *arguments, executor=executor), lambda: None)
+
+
+async def close_in_thread(close: Callable[[], object], *, executor: Executor | None = None,
+                          timeout_s: float | None = None) -> None:
+    """Like `to_the_end()`, but the function's waits end CLOSING_PATIENCE_S after a cancellation or the timeout."""
+    def give_up() -> None:
+        nonlocal until
+        until = min(until, time.monotonic())
+
+    until = math.inf if timeout_s is None else time.monotonic() + timeout_s
+    await _ended(withdrawable(close, executor=executor,
+                              is_given_up=lambda: time.monotonic() >= until + CLOSING_PATIENCE_S), give_up)
+
+
+async def _ended(running: Future[_T], when_cancelled: Callable[[], None]) -> _T:
     import asyncio
 
     from kudu_storage.background.tasks import shielded
 
-    running = in_thread(function, *arguments, executor=executor)
     try:
         return await shielded(running)
     except asyncio.CancelledError:
+        when_cancelled()
         while not running.done():
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.wait([running])

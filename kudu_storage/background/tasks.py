@@ -2,10 +2,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 _T = TypeVar("_T")
+_Function = TypeVar("_Function", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def start_task(work: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop | None = None, *,
@@ -51,3 +54,12 @@ async def shielded(work: Awaitable[_T]) -> _T:
             if future.done() and not future.cancelled():
                 future.exception()      # It was meant for this caller, even if that was cancelled at the same time.
     return future.result()
+
+
+def coroutine_function(function: _Function) -> _Function:
+    """Mark a function that acts at its call and returns a coroutine, so that `inspect` takes it for an `async def`."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(function)
+    else:       # In Python 3.11 an instruction creates the coroutine, and this flag only describes the function.
+        function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
+    return function

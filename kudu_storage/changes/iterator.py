@@ -6,12 +6,12 @@ import threading
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, NoReturn, Self
 
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import in_thread, running_loop, withdrawable
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.pacer import Pacer
-from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.errors import InvalidArgument, WaitTimeout, WrongType
 
 # How often a stream without changes yields a checkpoint, so that the stored one does not expire.
 IDLE_CHECKPOINT_S: Final = 5.0
@@ -63,9 +63,14 @@ class ChangeStream:
 
     async def __anext__(self) -> Event:
         if self._pacer.is_due():
+            running_loop()
             await self._pacer.pause()
         while self._needs_step:
-            await in_thread(self._step_if_needed, executor=self._executor)
+            try:        # A step goes on after a cancellation, because the next call needs its events.
+                await withdrawable(self._step_if_needed, executor=self._executor, is_given_up=lambda: self._is_closed)
+            except WaitTimeout:
+                if not self._is_closed:
+                    raise
         if self._is_closed or not self._rounds.events:
             raise StopAsyncIteration
         return self._rounds.events.popleft()

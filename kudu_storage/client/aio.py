@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.background.blocking import running_loop
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
@@ -50,8 +51,8 @@ from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writer import RowWriter
 from kudu_storage.table.row_writes import Operations, Outcomes
+from kudu_storage.table.write_queue import WriteQueue
 
 if TYPE_CHECKING:
     from kudu_storage.client.change_stream import AsyncChangeStream
@@ -61,7 +62,7 @@ _Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
 
 
-@unlisted("row_writers")
+@unlisted("write_queues")
 class Client(BaseClient):
     """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close().
 
@@ -88,7 +89,7 @@ class Client(BaseClient):
         """The time limit for writing one row, in seconds."""
         self._cluster: Cluster | None = None
         self._loop: asyncio.AbstractEventLoop | None = None         # that start() ran on
-        self.row_writers: WeakMembers[RowWriter] = WeakMembers()     # of its tables
+        self.write_queues: WeakMembers[WriteQueue] = WeakMembers()     # of its tables
         self._sql_threads: SqlThreads | None = None
         self._new_synchronous = functools.partial(
             SynchronousClient, self.master_addrs, admin_timeout * 1000, rpc_timeout * 1000,
@@ -112,7 +113,7 @@ class Client(BaseClient):
         if self._cluster is not None:
             _require_loop(self._loop)
         else:
-            self._loop = asyncio.get_running_loop()
+            self._loop = running_loop()
             self._cluster = Cluster(self._addresses, self._options, rpc_timeout_s=self._rpc_timeout_s)
             try:
                 await self._cluster.masters.leader(self._deadline())
@@ -122,17 +123,17 @@ class Client(BaseClient):
         return self
 
     async def close(self) -> None:
-        """Write the pending rows, then close the connections. Other operations in flight fail.
+        """Complete the queued writes, then close the connections. Other operations in flight fail.
 
         Raises:
             WrongLoop: The client was started on another event loop, which is still open.
         """
         if self._cluster is None or self._loop is None or self._loop.is_closed():
-            self._cluster, self.row_writers = None, WeakMembers()       # sockets close with their last reference
+            self._cluster, self.write_queues = None, WeakMembers()       # sockets close with their last reference
             self._sql_threads = None
             return
         _require_loop(self._loop)
-        await asyncio.gather(*(writer.flush() for writer in self.row_writers))
+        await asyncio.gather(*(queue.flush() for queue in self.write_queues))
         cluster, self._cluster = self._cluster, None
         sql_threads, self._sql_threads = self._sql_threads, None
         try:
@@ -267,23 +268,24 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         """Write through the client's present connections. Raises TabletClosed, WrongLoop."""
         cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
 
-        async def send(operations: Operations, timeout_s: float | None) -> Outcomes:
-            write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s)
+        async def send(operations: Operations, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
+            write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s,
+                                is_given_up)
             return outcomes_of(info, operations, await complete(write))
 
-        self._rows = RowWriter(lambda _: info.empty_batch.empty_copy(), send,
-                               lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))
+        self._queue = WriteQueue(lambda _: info.empty_batch.empty_copy(), send,
+                                lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))
         self._cluster, self._loop = cluster, asyncio.get_running_loop()
-        self.client.row_writers.add(self._rows)
+        self.client.write_queues.add(self._queue)
 
-    def _row_writer(self) -> RowWriter:
+    def _write_queue(self) -> WriteQueue:
         running = asyncio.events._get_running_loop()
         if running is not None and (running is not self._loop or self.client._cluster not in (self._cluster, None)):
             self._bind()        # the client was started again, or this is the wrong loop
-        return self._rows
+        return self._queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
-        return await write_stream(self.client.cluster, self.info, data, op,
+        return await write_stream(self.client.cluster, self.info, data, op, self._queue.note_progress,
                                   timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
     def _scan_keys(self, change: RowChange, timeout: float | None) -> Batches[ColumnBlock]:

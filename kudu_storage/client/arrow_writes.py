@@ -5,8 +5,9 @@
  F3  Rows reach each tablet in the order of the stream, so the last row with a key wins.
  F4  The synchronous client reads a frame in the calling thread, outside of its event loop. So the frame may come from a
      scan of the same client, and may take any time to produce.
- F5  A caller that is cancelled or interrupted does not wait for responses. A batch that another thread is still
-     encoding belongs to that thread alone.
+ F5  A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, but waits
+     for them, so that no later write overtakes its batches. A batch that another thread is still encoding belongs to
+     that thread alone.
 """
 from __future__ import annotations
 
@@ -54,6 +55,7 @@ class _Stream:
         self._order = WriteOrder()
         self._sent: set[asyncio.Task[tuple[RowBatch, Written]]] = set()
         self._over = asyncio.Event()
+        self._is_given_up = False
         self.written = 0
         self.refused = 0
         self.errors: list[RowError] = []
@@ -70,6 +72,11 @@ class _Stream:
         while self._sent:
             await self._await_responses(asyncio.ALL_COMPLETED)
 
+    async def give_up(self) -> None:
+        """Send and retry nothing more, and wait for the RPCs that are in flight."""
+        self._is_given_up = True
+        await asyncio.gather(*self._sent, return_exceptions=True)
+
     async def end(self) -> None:
         """Stop waiting for responses."""
         self._over.set()
@@ -82,8 +89,8 @@ class _Stream:
         await self._over.wait()
 
     async def _write(self, batch: RowBatch) -> tuple[RowBatch, Written]:
-        return batch, await self._cluster.writer.write_in_order(self._table, batch, Deadline(self._timeout_s),
-                                                               self._order)
+        deadline = Deadline(self._timeout_s, is_given_up=lambda: self._is_given_up)
+        return batch, await self._cluster.writer.write_in_order(self._table, batch, deadline, self._order)
 
     async def _await_responses(self, until: str) -> None:
         done, _ = await asyncio.wait(self._sent, return_when=until)
@@ -123,9 +130,11 @@ def _kind_of(name: str) -> int:
     return int(KINDS[name])
 
 
-async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, *, timeout_s: float,
-                       error_limit: int) -> WriteReport:
+async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, progress: Callable[[], None], *,
+                       timeout_s: float, error_limit: int) -> WriteReport:
     """Write one operation of `kind` for each row of a frame or Arrow stream. A worker thread encodes them.
+
+    `progress` is called after each batch.
 
     Raises:
         InvalidArgument: no Arrow stream, columns or values that do not fit; rows before the value are written.
@@ -145,7 +154,11 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
                 more, failure = False, error
             if batch.count:
                 await stream.put(batch)
+                progress()
         await stream.finish()
+    except asyncio.CancelledError:
+        await stream.give_up()
+        raise
     finally:
         await stream.end()
     return stream.report(failure)

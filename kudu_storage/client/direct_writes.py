@@ -1,6 +1,7 @@
 """One request of row operations that a table writes and waits for."""
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -17,7 +18,9 @@ if TYPE_CHECKING:
 class DirectWrite:
     """Implements DirectCall."""
 
-    def __init__(self, writer: Writer, table: TableInfo, operations: Operations, timeout_s: float) -> None:
+    def __init__(self, writer: Writer, table: TableInfo, operations: Operations, timeout_s: float,
+                 is_given_up: Callable[[], bool] | None = None) -> None:
+        self._is_given_up = is_given_up
         self._writer, self._table, self._timeout_s = writer, table, timeout_s
         self._batch, self._conditions = operations.batch, conditions_of(operations)
         self._sent: SentWrite | None = None
@@ -31,9 +34,10 @@ class DirectWrite:
         return self._writer.outcome_of(self._sent, reply)
 
     async def run(self) -> Written:
+        deadline = Deadline(self._timeout_s, None if self._sent is None else self._sent.sent_at, self._is_given_up)
         if self._sent is None:
-            return await self._writer.write(self._table, self._batch, Deadline(self._timeout_s), self._conditions)
-        return await self._writer.adopt(self._sent, Deadline(self._timeout_s, self._sent.sent_at))
+            return await self._writer.write(self._table, self._batch, deadline, self._conditions)
+        return await self._writer.adopt(self._sent, deadline)
 
     def close(self) -> None:
         if self._sent is not None:

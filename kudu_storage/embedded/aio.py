@@ -10,10 +10,13 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.background.blocking import close_in_thread, running_loop
+from kudu_storage.background.openings import open_in_thread
 from kudu_storage.background.tasks import shielded
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.time_limits import is_given_up, require_wanted
 from kudu_storage.embedded.aio_threads import Threads
+from kudu_storage.embedded.aio_transaction import AsyncTransaction
 from kudu_storage.embedded.read_api import column_of
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import WaitTimeout, WrongType
@@ -27,10 +30,11 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writer import RowWriter
-from kudu_storage.table.row_writes import with_its_key
+from kudu_storage.table.row_writes import Operations, Outcomes, with_its_key
+from kudu_storage.table.write_queue import WriteQueue
 from kudu_storage.tablet.scans.open_scan import OpenScan
 from kudu_storage.tablet.scans.scanner import ScanSettings
+from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, enclosing_transaction, require_outside_block
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
@@ -100,8 +104,9 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         async with AsyncTablet.open("data", create=schema) as table:
             await table.insert({"id": 1, "name": "one"})
 
-    The writes of concurrent tasks share log entries and syncs. A cancelled or timed-out write may still be applied,
-    but not after a later one.
+    All writes take effect in the order of their calls, and the rows of concurrent tasks share log entries and syncs. A
+    write that is cancelled or times out while it is queued is dropped. Once sent, it may still be applied, but not
+    after a later one.
 
     Args:
         tablet: An open tablet, shared or not, which threads may go on using.
@@ -111,27 +116,47 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         if not isinstance(tablet, Tablet):
             raise WrongType(f"{tablet!r:.80} is not an open Tablet", advice="AsyncTablet.open(path)")
         self.blocking = tablet
-        """The tablet itself. Call its other methods, such as `transaction()`, in `asyncio.to_thread()`."""
-        self._row_writers: dict[asyncio.AbstractEventLoop, RowWriter] = {}
+        """The tablet itself. Call its other methods, such as `compact()`, in `asyncio.to_thread()`."""
+        self._write_queues: dict[asyncio.AbstractEventLoop, WriteQueue] = {}
         self._threads = PerProcess(Threads)
 
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, **options: Any) -> _Opening:
         """Open a tablet, for `async with` or `await`. The arguments and errors are those of `Tablet.open()`."""
-        return _Opening(lambda: cls(Tablet.open(path, tablet_id, **options)))
+        return _Opening(cls, path, lambda: Tablet.open(path, tablet_id, **options))
 
-    async def close(self) -> None:
-        """Write the rows that this event loop has queued, and close the tablet. It is closed even if cancelled."""
-        await self.__aexit__(None)
+    async def close(self, *, timeout: float | None = None) -> None:
+        """Complete the writes that this event loop has queued, and close the tablet. It is closed even if cancelled.
+
+        Args:
+            timeout: Seconds to wait for those writes; None means no limit.
+
+        Raises:
+            WaitTimeout: The tablet is closed, and the remaining writes have failed.
+        """
+        await self._close(None, seconds(timeout))
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self._close(kind, None)
+
+    async def _close(self, kind: type[BaseException] | None, timeout_s: float | None) -> None:
+        if (transaction := enclosing_transaction(self.blocking.tablet_id)) is not None:
+            transaction._abort("the tablet's close()")      # The queued writes wait for it.
+        queue = self._write_queue()
+        left_s: float | None = 0
         try:
-            await self._row_writer().flush()
+            async with asyncio.timeout(timeout_s) as limit:
+                await queue.flush()
+            left_s = None if (until := limit.when()) is None else until - queue.loop.time()
+        except TimeoutError:
+            raise WaitTimeout(f"the queued writes did not complete within {timeout_s:g} s",
+                              intact="the tablet is closed") from None
         finally:
-            await to_the_end(self.blocking.__exit__, kind, None, None, executor=self._threads.get().writers)
+            await close_in_thread(lambda: self.blocking.__exit__(kind, None, None), timeout_s=left_s,
+                                  executor=self._threads.get().writers)
 
     @property
     def name(self) -> str:
@@ -185,33 +210,62 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self.blocking._new_batch(schema)
 
-    def _row_writer(self) -> RowWriter:
-        loop = asyncio.get_running_loop()
-        if (writer := self._row_writers.get(loop)) is None:
-            for other in [other for other in list(self._row_writers) if other.is_closed()]:
-                self._row_writers.pop(other, None)
-            tablet, threads = self.blocking, self._threads.get()
-            writer = self._row_writers[loop] = RowWriter(tablet._new_batch, lambda operations, timeout_s: threads.write(
-                lambda _: tablet._write_operations(operations, timeout_s), timeout_s), _timed_out)
-        return writer
+    def transaction(self, *, timeout: float | None = None) -> AsyncTransaction:
+        """Return a serializable transaction for `async with`, with the arguments and errors of `Tablet.transaction()`.
+
+            async with table.transaction() as t:
+                await t.increment(1, {"balance": -10})
+                await t.increment(2, {"balance": 10})
+
+        It begins after the writes that were called before its block, and those of other tasks wait during the block.
+        Other writes within it, also of tasks that it starts, raise CalledWithin. A cancellation writes nothing, unless
+        it comes during the commit at the block's end: then everything or nothing is written.
+        """
+        return AsyncTransaction(self, seconds(timeout))
+
+    def _write_queue(self) -> WriteQueue:
+        if OPEN_TRANSACTIONS:
+            require_outside_block(self.blocking.tablet_id)
+        loop = asyncio._get_running_loop() or running_loop()
+        if (queue := self._write_queues.get(loop)) is None:
+            for other in [other for other in list(self._write_queues) if other.is_closed()]:
+                self._write_queues.pop(other, None)
+            send = functools.partial(_send, self.blocking, self._threads.get())
+            queue = self._write_queues[loop] = WriteQueue(self.blocking._new_batch, send, _timed_out)
+        return queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
-        return await self._threads.get().write(
-            functools.partial(self.blocking._write_arrow, data, op, timeout, error_limit), seconds(timeout))
+        def before_batch() -> bool:
+            queue.note_progress()
+            return is_given_up()
+
+        def write() -> WriteReport:
+            report = self.blocking._write_arrow(data, op, timeout, error_limit, before_batch)
+            require_wanted()        # The report of a frame that was cut short must reach no caller.
+            return report
+
+        queue = self._write_queue()
+        return await self._threads.get().write(write, seconds(timeout))
+
+
+def _send(tablet: Tablet, threads: Threads, operations: Operations, timeout_s: float | None,
+          is_unwanted: Callable[[], bool]) -> Awaitable[Outcomes]:
+    return threads.write(lambda: tablet._write_operations(operations, timeout_s), timeout_s, is_unwanted)
 
 
 def _timed_out(timeout_s: float) -> WaitTimeout:
-    return WaitTimeout(f"the write did not complete within {timeout_s:g} s", intact="it may still be applied")
+    return WaitTimeout(f"the write did not complete within {timeout_s:g} s",
+                       intact="if it was sent, it may still be applied, but not after a later write")
 
 
 class _Opening(Awaitable[AsyncTablet]):
     """What `AsyncTablet.open()` returns."""
 
-    def __init__(self, open_tablet: Callable[[], AsyncTablet]) -> None:
-        self._open = open_tablet
+    def __init__(self, kind: type[AsyncTablet], path: object, open_tablet: Callable[[], Tablet]) -> None:
+        self._kind, self._path, self._open = kind, path, open_tablet
 
     def __await__(self) -> Generator[Any, None, AsyncTablet]:
-        return Threads().read(self._open).__await__()
+        return self._kind((yield from open_in_thread(self._path, self._open).__await__()))
 
     async def __aenter__(self) -> AsyncTablet:
         self._tablet = await self

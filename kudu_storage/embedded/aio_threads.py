@@ -1,22 +1,25 @@
 """The threads of one AsyncTablet in one process. It has its own, so that its calls never wait for a program's jobs.
 
 A1  Reads never queue behind writes, which may wait for a transaction for any time.
-A2  A write whose caller was cancelled begins no further batch, and has ended before any later write begins.
+A2  A write that was given up begins no further batch, and has ended before any later write of any event loop begins.
+A3  A call that was given up stops waiting for the owner or for a transaction, so it does not delay the program's exit.
 """
 from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, TypeVar
 
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.tasks import shielded
+from kudu_storage.common import time_limits
 from kudu_storage.errors import WaitTimeout
 
 _T = TypeVar("_T")
-# Threads start on demand. Each frame that is being written has one, and so have all single rows of an event loop.
+# Threads start on demand. Each event loop has one write at a time, besides those that were given up.
 _WRITERS_MAX: Final = 1024
 
 
@@ -26,29 +29,47 @@ class Threads:
     def __init__(self) -> None:
         self._readers = futures.ThreadPoolExecutor(thread_name_prefix="kudu-storage read")
         self.writers = futures.ThreadPoolExecutor(_WRITERS_MAX, "kudu-storage write")
-        self._abandoned: set[threading.Event] = set()       # Each is set at the end of a cancelled write.
+        # For each write that has begun, the event of its end and whether it is given up.
+        self._writes: dict[threading.Event, Callable[[], bool]] = {}
 
     def read(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
-        return in_thread(function, *arguments, executor=self._readers)
+        return withdrawable(function, *arguments, executor=self._readers)
 
-    async def write(self, function: Callable[[Callable[[], bool]], _T], timeout_s: float | None) -> _T:
-        """Call the function with one that tells whether the caller was cancelled."""
-        self._abandoned.difference_update([ended for ended in self._abandoned.copy() if ended.is_set()])
-        earlier, cancelled, has_ended = self._abandoned.copy(), threading.Event(), threading.Event()
+    async def write(self, function: Callable[[], _T], timeout_s: float | None,
+                    is_given_up: Callable[[], bool] = lambda: False, executor: futures.Executor | None = None) -> _T:
+        """A cancellation gives the write up too."""
+        def is_unwanted() -> bool:
+            return is_cancelled or is_given_up()
 
         def run() -> _T:
             try:
-                if not all(ended.wait(timeout_s) for ended in earlier):
-                    raise WaitTimeout("an earlier write that was cancelled has not ended", intact="nothing was written")
-                return function(cancelled.is_set)
+                for ended in earlier:
+                    _wait_for(ended, timeout_s)
+                return function()
             finally:
                 has_ended.set()
+                self._writes.pop(has_ended, None)
 
-        running = in_thread(run, executor=self.writers)
+        is_cancelled, has_ended = False, threading.Event()
+        earlier = [ended for ended, is_abandoned in self._writes.copy().items() if is_abandoned()]
+        self._writes[has_ended] = is_unwanted
+        try:
+            running = withdrawable(run, executor=executor or self.writers, is_given_up=is_unwanted)
+        except BaseException:
+            self._writes.pop(has_ended, None)
+            raise
         try:
             return await shielded(running)
         except asyncio.CancelledError:
-            cancelled.set()
-            self._abandoned.add(has_ended)
+            is_cancelled = True
             running.add_done_callback(lambda done: done.cancelled() or done.exception())    # No caller gets its error.
             raise
+
+
+def _wait_for(ended: threading.Event, timeout_s: float | None) -> None:
+    began = time.monotonic()
+    while not ended.wait(time_limits.GIVE_UP_POLL_S):
+        time_limits.require_wanted()
+        if timeout_s is not None and time.monotonic() - began >= timeout_s:
+            raise WaitTimeout("an earlier write that was cancelled has not ended", intact="nothing was written")
+    time_limits.require_wanted()

@@ -25,6 +25,7 @@ from kudu_storage._native.base.uninterrupted import finalizer, interruptible, un
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.refusals import refuse
@@ -178,6 +179,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             DiskError: A file operation failed.
         """
         notice_fork()
+        wait_for_cancelled_openings(path)
         _check_options(options, schema)
         history_seconds = None if history_seconds is None else checked_history_seconds(history_seconds)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
@@ -260,6 +262,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             WaitTimeout: The timeout has expired.
         """
         notice_fork()
+        wait_for_cancelled_openings(path)
         _check_options(options, create)
         schema = wanted_schema(create)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)

@@ -19,7 +19,7 @@ from kudu_storage.table.operations import Record, WriteOperation, schema_of
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.scans.open_scan import Wanted
-from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, require_no_transaction
+from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 
 if TYPE_CHECKING:
     from kudu_storage.embedded.tablet import Tablet
@@ -50,6 +50,7 @@ class Transaction(GuardedBlock):
     _schema: Schema
     _staging: Staging | None = None
     _reference: weakref.ref[Transaction] | None = None      # its key in OPEN_TRANSACTIONS
+    _block: AsyncBlock | None = None        # It holds the transaction in place of a thread.
     _is_used = False
     _aborted_by: str | None = None
 
@@ -111,8 +112,7 @@ class Transaction(GuardedBlock):
                     record = WriteOperation(kind, schema, record(schema) if callable(record) else record).values
                 return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))
             except BaseException as error:
-                self._aborted_by = type(error).__name__
-                self._release()
+                self._abort(type(error).__name__)
                 raise
 
     # -- the block -----------------------------------------------------------------------------------------------------
@@ -127,13 +127,17 @@ class Transaction(GuardedBlock):
         staging = tablet._new_staging()
         self._reference = weakref.ref(self, functools.partial(_abort_dropped, staging))
         self._staging = staging
-        OPEN_TRANSACTIONS[self._reference] = threading.current_thread(), tablet.tablet_id
+        OPEN_TRANSACTIONS[self._reference] = self._block or threading.current_thread(), tablet.tablet_id
         self._schema = staging.begin(self._timeout)
 
     def _commit(self) -> None:
         with self._lock:
             self._open().commit()
             self._release()     # under the lock, so that no other thread adds to a batch that is logged
+
+    def _abort(self, cause: str) -> None:
+        self._aborted_by = cause
+        self._release()
 
     def _release(self) -> None:
         if (reference := self._reference) is not None:
@@ -179,5 +183,4 @@ def abort_transactions(tablet: Tablet) -> None:
     """Abort the transactions that were begun through this object, because it is being closed."""
     for reference in OPEN_TRANSACTIONS.copy():
         if (transaction := reference()) is not None and transaction._tablet is tablet:
-            transaction._aborted_by = "the tablet's close()"
-            transaction._release()
+            transaction._abort("the tablet's close()")

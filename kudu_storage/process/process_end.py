@@ -15,6 +15,7 @@ from __future__ import annotations
 import atexit
 import os
 import sys
+import threading
 import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, NoReturn
@@ -35,6 +36,12 @@ def at_process_end(*, flush: Callable[[], None], end: Callable[[], None]) -> Non
 def at_worker_end(flush: Callable[[], None]) -> None:
     """Register what stands in for a kind of `Finalizer` in a worker, which calls none (X3)."""
     _worker_flushes.append(flush)
+
+
+def main_has_ended() -> bool:
+    """Whether the main thread has exited, or is joining executor threads at shutdown."""
+    executors: Any = sys.modules.get("concurrent.futures.thread")
+    return not threading.main_thread().is_alive() or bool(getattr(executors, "_shutdown", False))
 
 
 class Finalizer:

@@ -2,10 +2,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.background.tasks import coroutine_function
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.schema.schema import Schema
@@ -17,8 +18,8 @@ from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.protocols import AsyncScannerProtocol
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writer import RowWriter
 from kudu_storage.table.row_writes import RowWrites
+from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
 _Batch = TypeVar("_Batch", covariant=True)
 _Made = TypeVar("_Made")
@@ -83,19 +84,22 @@ class AsyncScanReads:
 class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
     """Each call queues its row at once, so rows are written in the order of the calls, and share requests."""
 
-    def _row_writer(self) -> RowWriter:
+    def _write_queue(self) -> WriteQueue:
         raise NotImplementedError
 
     def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
-        return self._row_writer().write(operation, None if timeout is None else seconds(timeout))
+        return self._write_queue().write(operation, None if timeout is None else seconds(timeout))
 
     def atomic_batch(self, *, timeout: float | None = None) -> AsyncAtomicBatch:
         """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
-        return AsyncAtomicBatch(self, lambda operations: self._row_writer().write_alone(operations, seconds(timeout)))
+        return AsyncAtomicBatch(self, lambda operations: self._write_queue().write_alone(operations, seconds(timeout)))
 
 
 class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
-    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names."""
+    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
+
+    All writes take effect in the order of their calls, whenever they are awaited (write_queue.py).
+    """
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
         raise NotImplementedError
@@ -140,40 +144,60 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
         return await self.scanner().to_pandas()
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
-                          timeout: float | None = None, error_limit: int = ERROR_LIMIT,
-                          **former_names: str) -> WriteReport:
-        """Apply one operation for each row of a data frame or Arrow stream."""
+    def _in_turn(self, work: Work[_Made], timeout: float | None) -> Coroutine[Any, Any, _Made]:
+        """The work must not queue a write, which would wait for it."""
+        return in_turn(self._write_queue, work, timeout)
+
+    @coroutine_function
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise", timeout: float | None = None,
+                    error_limit: int = ERROR_LIMIT, **former_names: str) -> Coroutine[Any, Any, WriteReport]:
+        """Apply one operation for each row of a data frame or Arrow stream.
+
+        The timeout is for each batch, also of the earlier writes that this one waits for.
+        """
+        return self._in_turn(lambda: self._apply_arrow(data, op, on_error, timeout, error_limit, former_names), timeout)
+
+    @coroutine_function
+    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
+        """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
+        return self._in_turn(lambda: self._summarized(data, "insert", on_error, timeout, error_limit), timeout)
+
+    @coroutine_function
+    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
+        """Upsert rows. Otherwise like `insert_arrow()`."""
+        return self._in_turn(lambda: self._summarized(data, "upsert", on_error, timeout, error_limit), timeout)
+
+    @coroutine_function
+    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+                     error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
+        """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
+        return self._in_turn(lambda: self._summarized(data, "delete", on_error, timeout, error_limit), timeout)
+
+    @coroutine_function
+    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> Coroutine[Any, Any, int]:
+        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
+        return self._in_turn(lambda: self._change(lambda schema: RowChange.deleting(schema, where), timeout), timeout)
+
+    @coroutine_function
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *,
+                     timeout: float | None = None) -> Coroutine[Any, Any, int]:
+        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
+        values = dict(values) if isinstance(values, Mapping) else values
+        return self._in_turn(lambda: self._change(lambda schema: RowChange.updating(schema, where, values), timeout),
+                             timeout)
+
+    async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: float | None, error_limit: int,
+                           former_names: dict[str, str]) -> WriteReport:
         op = arrow_operation(op, on_error, former_names)
         return checked_report(await self._write_arrow(data, op, timeout, error_limit), on_error)
 
-    async def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
-                           error_limit: int = ERROR_LIMIT) -> Any:
-        """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
-        return summary(await self.apply_arrow(data, "insert", on_error=on_error, timeout=timeout,
-                                              error_limit=error_limit), on_error)
+    async def _summarized(self, data: Any, op: str, on_error: OnError, timeout: float | None, error_limit: int) -> Any:
+        return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit, {}), on_error)
 
-    async def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
-                           error_limit: int = ERROR_LIMIT) -> Any:
-        """Upsert rows. Otherwise like `insert_arrow()`."""
-        return summary(await self.apply_arrow(data, "upsert", on_error=on_error, timeout=timeout,
-                                              error_limit=error_limit), on_error)
-
-    async def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
-                           error_limit: int = ERROR_LIMIT) -> Any:
-        """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
-        return summary(await self.apply_arrow(data, "delete", on_error=on_error, timeout=timeout,
-                                              error_limit=error_limit), on_error)
-
-    async def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
-        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
-        return await self._change(RowChange.deleting(self._write_schema, where), timeout)
-
-    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
-        """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
-        return await self._change(RowChange.updating(self._write_schema, where, values), timeout)
-
-    async def _change(self, change: RowChange, timeout: float | None) -> int:
+    async def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+        change = change_of(self._write_schema)
         async with contextlib.aclosing(self._scan_keys(change, timeout)) as keys:
             with change.running():
                 async for block in keys:

@@ -214,6 +214,7 @@ def with_defaults(*bases: type, **defaults: object) -> Callable[[_Class], _Class
                 own = FunctionType(method.__code__, method.__globals__, name, method.__defaults__, method.__closure__)
                 own.__kwdefaults__ = {argument: defaults.get(argument, value) for argument, value in given.items()}
                 own.__annotations__ = method.__annotations__
+                vars(own).update(vars(method))
                 setattr(cls, name, own)
         return cls
 

@@ -10,11 +10,12 @@ May not touch: logs.
 from __future__ import annotations
 
 import contextlib
-import sys
 import threading
 import weakref
 from collections.abc import Iterator
 from typing import Any
+
+from kudu_storage.process.process_end import main_has_ended
 
 _waiting: set[int] = set()          # idents; adding and removing one is one step of the interpreter
 
@@ -28,7 +29,7 @@ class WaitingThread:
     def is_abandoned(self) -> bool:
         if self._thread is threading.main_thread():
             return False
-        return self._is_of_ended_loop() or (_main_has_ended() and all(
+        return self._is_of_ended_loop() or (main_has_ended() and all(
             thread.ident in _waiting or thread is threading.main_thread() for thread in threading.enumerate()))
 
     def _is_of_ended_loop(self) -> bool:
@@ -40,12 +41,6 @@ class WaitingThread:
             return False                # a thread of the program's own, with such a name
         executor = given[0]()
         return executor is None or bool(getattr(executor, "_shutdown", False))
-
-
-def _main_has_ended() -> bool:
-    """Whether the main thread has exited, or is joining executor threads at shutdown."""
-    executors: Any = sys.modules.get("concurrent.futures.thread")
-    return not threading.main_thread().is_alive() or bool(getattr(executors, "_shutdown", False))
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Callable
 from typing import Final
 
 from kudu_storage.common.backoff import backoff_s
@@ -18,11 +19,16 @@ PAUSE_S_MAX: Final = 1.0
 
 
 class Deadline:
-    """The deadline of one operation, by the clock of the running event loop. By default the operation begins now."""
+    """The deadline of one operation, by the clock of the running event loop. By default the operation begins now.
 
-    __slots__ = ("_loop", "_pauses", "at", "began_at", "last_trouble", "timeout_s")
+    Once `is_given_up()`, it is over too, except for the RPCs that are in flight.
+    """
 
-    def __init__(self, timeout_s: float, began_at: float | None = None) -> None:
+    __slots__ = ("_loop", "_pauses", "at", "began_at", "is_given_up", "last_trouble", "timeout_s")
+
+    def __init__(self, timeout_s: float, began_at: float | None = None,
+                 is_given_up: Callable[[], bool] | None = None) -> None:
+        self.is_given_up = is_given_up or _never
         self._loop = asyncio.get_running_loop()
         self._pauses = 0
         self.timeout_s = timeout_s
@@ -38,7 +44,7 @@ class Deadline:
 
     @property
     def is_over(self) -> bool:
-        return self._loop.time() >= self.at
+        return self._loop.time() >= self.at or self.is_given_up()
 
     def expired(self, what: str) -> KuduTimedOut:
         """Return the timeout error, which includes the last attempt's error."""
@@ -51,7 +57,7 @@ class Deadline:
         self.last_trouble = trouble
         wait_s = backoff_s(PAUSE_S_MIN, self._pauses, at_most_s) * random.uniform(0.5, 1.0)
         self._pauses += 1
-        if self._loop.time() + wait_s >= self.at:
+        if self._loop.time() + wait_s >= self.at or self.is_given_up():
             raise self.expired(what)
         await asyncio.sleep(wait_s)
 
@@ -60,3 +66,7 @@ class Deadline:
         self.last_trouble = trouble
         if self.is_over:
             raise self.expired(what)
+
+
+def _never() -> bool:
+    return False

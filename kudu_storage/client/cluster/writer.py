@@ -256,12 +256,14 @@ class Writer:
         attempt = 0
         extra = b"" if conditions is None else conditions.request_field(part)
         if extra and deadline.left_s > CONDITIONAL_RETRY_S:
-            deadline = Deadline(CONDITIONAL_RETRY_S)
+            deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up)
         while True:
             if first is not None and not attempt:
                 server, propagated = first.server, first.propagated
                 calling = response_of(first, cluster.locations, tablet, _WRITE, deadline)
             elif (leader := await cluster.locations.leader_of(tablet, deadline, what)) is not None:
+                if deadline.is_given_up():
+                    raise deadline.expired(what)
                 server, propagated = leader, cluster.propagation.timestamp_for(tablet, leader)
                 message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id), extra)
                 calling = call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,

@@ -91,7 +91,7 @@ class GuestLeader:
 
     def append(self, batch: RowBatch, after: GuestOperation | None = None) -> GuestOperation:
         """Raises LogBackpressure while the previous batch is in flight, and that batch's error if it was lost."""
-        require_no_transaction(self.rows.tablet_id)
+        require_no_transaction(self.rows.tablet_id, will_block=False)
         if after is not None:
             if not after.settled:
                 raise LogBackpressure("the previous batch is still in flight")
@@ -104,6 +104,7 @@ class GuestLeader:
 
     def write(self, batch: RowBatch, timeout: float | None = None,
               after: GuestOperation | None = None) -> GuestOperation:
+        require_no_transaction(self.rows.tablet_id)
         self.wait_oldest(timeout)
         return self.append(batch, after)
 

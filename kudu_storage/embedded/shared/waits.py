@@ -4,6 +4,7 @@ D1  A wait with a timeout of its own ends then.
 D2  Within `limited()`, the owner applies the timeout, because only it knows which waits that covers. Once the time is
     up, every wait ends as soon as the owner has been silent for `_SILENT_TICKS`.
 D3  Any other wait logs once what it waits for, and which process holds that.
+D4  Every wait ends once the task that it serves has given it up.
 """
 from __future__ import annotations
 
@@ -13,7 +14,7 @@ import time
 from typing import Final, Protocol
 
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
-from kudu_storage.common.time_limits import LONG_WAIT_S, deadline
+from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
 from kudu_storage.former_names import logger_name
 
@@ -49,13 +50,14 @@ class Watch:
         self._has_probed = False
 
     def slice_s(self) -> float:
-        return max(min(self._tick_at, self._until) - time.monotonic(), 0)
+        return wait_slice_s(max(min(self._tick_at, self._until) - time.monotonic(), 0))
 
     def check(self) -> None:
         """Raises WaitTimeout."""
         now = time.monotonic()
         if now >= self._until:
             raise self._timed_out(now)
+        require_wanted()
         if now < self._tick_at:
             return
         self._tick_at, heard_count = now + _TICK_S, self._peer.heard_count

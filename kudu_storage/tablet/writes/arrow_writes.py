@@ -53,7 +53,7 @@ class _Writer:
                 try:
                     more = rows.fill(batch, BATCH_BYTES)
                 finally:                # what came before a value that does not fit is written, too
-                    if batch.count:
+                    if batch.count and not self._is_cancelled():
                         self._send(batch)
                 while len(self._sent) > IN_FLIGHT_MAX:
                     self._complete()

@@ -1,13 +1,14 @@
 """Pauses: the times in which a transaction, a schema change or the expiry of rows has a tablet's writes to itself."""
 from __future__ import annotations
 
+import math
 import os
 import time
 from dataclasses import dataclass
 
 from kudu_storage._native.base.step_lock import StepEvent
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
-from kudu_storage.common.time_limits import LONG_WAIT_S
+from kudu_storage.common.time_limits import LONG_WAIT_S, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
 
 _log = get_logger(__name__)
@@ -33,8 +34,7 @@ class Pause:
 
     def wait(self, tablet_id: str, timeout: float | None) -> None:
         """Wait for `ended`. Raises WaitTimeout."""
-        assert self.ended is not None
-        if self.ended.wait(LONG_WAIT_S if timeout is None else timeout):
+        if self._ends_within(LONG_WAIT_S if timeout is None else timeout):
             return
         if timeout is not None:
             raise WaitTimeout("a transaction is still open on the tablet" if self.thread is None
@@ -42,4 +42,14 @@ class Pause:
         if self.thread is None:
             _log.warning("tablet %s: a write waits for a transaction that process %d has had open for %.0f s",
                          tablet_id, self.process, self.seconds, extra=DEFERRED)
-        self.ended.wait(None)
+        self._ends_within(math.inf)
+
+    def _ends_within(self, timeout_s: float) -> bool:
+        assert self.ended is not None
+        until = time.monotonic() + timeout_s
+        while True:
+            slice_s = wait_slice_s(left_s := max(until - time.monotonic(), 0))
+            has_ended = self.ended.wait(None if slice_s == math.inf else slice_s)
+            require_wanted()
+            if has_ended or slice_s == left_s:
+                return has_ended

@@ -29,7 +29,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.threads import Timer
 from kudu_storage.common.arguments import bounded, milliseconds
 from kudu_storage.common.limits import MIB
@@ -222,7 +222,7 @@ class Session(NewOperations[WriteOperation]):
                     await oldest.token
                     self._leader.settle(oldest)
                 else:                   # the tablet is quiesced
-                    await in_thread(self._leader.wait_oldest)
+                    await withdrawable(self._leader.wait_oldest)
         while (sent := self._oldest()) is not None:
             with contextlib.suppress(NoSpace):      # reported by settle()
                 await sent.operation.token

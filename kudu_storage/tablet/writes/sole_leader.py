@@ -259,7 +259,7 @@ class SoleLeader:
             if decided_in is not None:
                 self.require_paused(decided_in)
             elif self._quiet is not None and not has_quiesced:
-                require_no_transaction(rows.tablet_id)
+                require_no_transaction(rows.tablet_id, will_block=False)
                 raise LogBackpressure("the tablet is held by a transaction, a schema change or the expiry of rows")
             columns = self._columns_of(batch)
             if self._term == 0:

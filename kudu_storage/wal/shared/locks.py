@@ -2,7 +2,7 @@
 
 L1  The kernel releases the locks of a process that dies. No lock is broken by a timeout, since its holder may go on.
 L2  A thread that waits holds none of the locks that it asks for, so a wait delays nothing else.
-L3  A wait can be interrupted. It ends after the deadline of `limited()`, and otherwise logs what it waits for.
+L3  A wait can be interrupted or given up. It ends after the deadline of `limited()`, or logs what it waits for.
 """
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.page import PAGE_BYTES, SharedPage, holder_pid_in
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
-from kudu_storage.common.time_limits import LONG_WAIT_S, deadline
+from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted
 from kudu_storage.errors import LogClosed, NoSpace, WaitTimeout
 from kudu_storage.fs.files.byte_locks import set_lock
 from kudu_storage.process.process_state import is_stopped
@@ -57,6 +57,7 @@ class Wait:
 
     def check(self, obstacle: Callable[[], str]) -> None:
         """Raises WaitTimeout."""
+        require_wanted()
         waited_s = self.waited_s
         if waited_s >= _PATIENCE_S and time.monotonic() >= deadline():
             raise WaitTimeout(f"waited {waited_s:.1f} s for {obstacle()}", path=self._path, advice="try again")

@@ -1,0 +1,152 @@
+"""The object that `AsyncTablet.transaction()` returns. A Transaction does its work, call by call, in one thread."""
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+from kudu_storage.background.blocking import withdrawable
+from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
+from kudu_storage.table.operations import Record, WriteOperation
+from kudu_storage.table.predicates import Column, Predicates
+from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.tablet.writes.open_transactions import AsyncBlock
+
+if TYPE_CHECKING:
+    from kudu_storage.embedded.aio import AsyncTablet
+
+_T = TypeVar("_T")
+_BEGIN_S_MIN: Final = 0.25
+
+
+class AsyncTransaction:
+    """A `Transaction` for `async with`, whose methods are awaited. Use `AsyncTablet.transaction()`.
+
+    Its writes are made in the order of their calls. One that is rejected or cancelled aborts the transaction.
+    """
+
+    def __init__(self, table: AsyncTablet, timeout_s: float | None) -> None:
+        self._table, self._timeout_s = table, timeout_s
+        self._transaction = table.blocking.transaction()
+        self._thread = futures.ThreadPoolExecutor(1, "kudu-storage transaction")
+        self._writes: set[asyncio.Future[Any]] = set()      # those that are in progress or were cancelled
+        self._is_open = False
+
+    def __getitem__(self, column: str | int) -> Column:
+        """Return a column for building predicates."""
+        return self._table[column]
+
+    async def get(self, key: Any) -> Row | None:
+        """Return the row with this primary key as the transaction's writes leave it, or None."""
+        return await self._call(self._transaction.get, key)
+
+    async def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+                   limit: int | None = None) -> ScanResult:
+        """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""
+        return await self._call(self._transaction.scan, where, columns, limit)
+
+    def insert(self, record: Record) -> Awaitable[None]:
+        """Insert a row. Raises RowExists."""
+        return self._write(self._transaction.insert, record)
+
+    def upsert(self, record: Record) -> Awaitable[None]:
+        """Insert a row, or update the existing one."""
+        return self._write(self._transaction.upsert, record)
+
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
+        """Update a row. Raises RowNotFound, or ConditionFailed unless it has the values in `expect`."""
+        return self._write(partial(self._transaction.update, expect=_as_now(expect)), record)
+
+    def delete(self, key: Any, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
+        """Delete the row with this primary key. Raises as `update()`."""
+        return self._write(partial(self._transaction.delete, expect=_as_now(expect)), key)
+
+    def increment(self, key: Any, amounts: Mapping[str, Any]) -> Awaitable[dict[str, Any]]:
+        """Add to columns of a row, and return their new values."""
+        return self._write(self._transaction.increment, key, amounts)
+
+    def apply(self, operation: WriteOperation) -> Awaitable[None]:
+        """Add any operation from the blocking tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
+        return self._write(partial(self._transaction.apply, operation))
+
+    def _write(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+        def forget(done: asyncio.Future[_T]) -> None:
+            if not done.cancelled():
+                self._writes.discard(done)
+
+        self._writes.add(writing := self._call(method, *map(_as_now, arguments)))
+        writing.add_done_callback(forget)
+        return writing
+
+    def _call(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+        if not self._is_open:
+            raise InvalidArgument("a transaction can be used only inside its block",
+                                  advice="async with tablet.transaction() as t:")
+        return withdrawable(method, *arguments, executor=self._thread)
+
+    # -- the block -----------------------------------------------------------------------------------------------------
+    async def __aenter__(self) -> Self:
+        if self._transaction._block is not None:
+            raise InvalidArgument("a transaction can be used for only one block", advice="a new transaction()")
+        self._block = self._transaction._block = AsyncBlock()
+        try:
+            await self._begin()
+        except BaseException:
+            self._end()
+            raise
+        self._block.enter()
+        self._is_open = True
+        return self
+
+    async def _begin(self) -> None:
+        """The later writes of the table object wait for the block as all others do, so the turn ends here."""
+        async def begin() -> None:
+            if timeout_s is not None:
+                self._transaction._timeout = max(timeout_s - (loop.time() - began), 0)
+            await self._table._threads.get().write(self._transaction.__enter__, timeout_s, executor=self._thread)
+
+        loop, timeout_s = asyncio.get_running_loop(), self._timeout_s
+        began = loop.time()
+        try:        # Even without another writer, the thread needs some time.
+            async with asyncio.timeout(None if timeout_s is None else max(timeout_s, _BEGIN_S_MIN)):
+                await self._table._in_turn(begin, None)
+        except WaitTimeout:
+            raise
+        except TimeoutError:
+            raise WaitTimeout(f"the transaction did not begin within {timeout_s:g} s",
+                              intact="nothing was written") from None
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._is_open = False
+        try:
+            if kind is None:
+                if self._writes:
+                    await asyncio.wait(self._writes)
+                if any(writing.cancelled() for writing in self._writes):
+                    raise TransactionAborted("the transaction was aborted, because one of its writes was cancelled",
+                                             intact="nothing was written")
+                await withdrawable(self._transaction.__exit__, None, None, None, executor=self._thread)
+        finally:
+            self._end()
+
+    def _end(self) -> None:
+        """Release the tablet after the call that is in progress, without waiting for that."""
+        self._block.is_open = False
+        for writing in self._writes:
+            writing.cancel()
+        try:
+            self._thread.submit(self._transaction._release)
+        except RuntimeError:        # The program is ending, or can start no thread.
+            self._transaction._release()
+        self._thread.shutdown(wait=False)
+
+
+def _as_now(argument: _T) -> _T:
+    """The caller may use a dict or an object for another row before it awaits the write."""
+    try:
+        return copy.copy(argument)
+    except TypeError:       # such as a read-only view
+        return argument

@@ -1,0 +1,179 @@
+"""All writes of a table object for asyncio take effect in the order of their calls, unless they were given up."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import itertools
+import threading
+
+import pyarrow
+import pytest
+from support.waiting import WAIT_S, in_loop
+
+import kudu_storage.client as kudu
+from kudu_servers.local import LocalCluster
+from kudu_storage import AsyncTablet, Tablet, schema_of
+from kudu_storage.client import aio
+from kudu_storage.errors import InvalidArgument, RowExists
+
+pytestmark = pytest.mark.simulated_servers
+SCHEMA = schema_of({"id": "int64 key", "n": "int64", "data": "binary"})
+NUMBERS = itertools.count()
+WRITES = {
+    "row": lambda table, n, **options: table.upsert({"id": 1, "n": n}, **options),
+    "frame": lambda table, n, **options: table.upsert_arrow(pyarrow.table({"id": [1], "n": [n]}), **options),
+    "predicate": lambda table, n, **options: table.update_where(table["id"] == 1, {"n": n}, **options),
+}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with LocalCluster(1) as started:
+        yield started
+
+
+@pytest.fixture(params=["tablet", "guest", "cluster"])
+def opened(request, tmp_path):
+    masters = request.getfixturevalue("cluster").master_addresses if request.param == "cluster" else None
+
+    @contextlib.asynccontextmanager
+    async def open_table():
+        async with contextlib.AsyncExitStack() as stack:
+            if masters:
+                client = await stack.enter_async_context(aio.connect(masters))
+                table = await client.create_table(f"t{next(NUMBERS)}", SCHEMA,
+                                                  kudu.Partitioning().add_hash_partitions("id", 2))
+            else:
+                options = {"create": SCHEMA, "durability": "os", "shared": request.param == "guest"}
+                if options["shared"]:
+                    stack.enter_context(Tablet.open(tmp_path, **options))
+                table = await stack.enter_async_context(AsyncTablet.open(tmp_path, **options))
+            await table.insert({"id": 1, "n": 0})
+            yield table
+
+    return open_table
+
+
+def stream_after(act):
+    def parts():
+        act()
+        yield part
+
+    part = pyarrow.record_batch({"id": [0]})
+    return pyarrow.RecordBatchReader.from_batches(part.schema, parts())
+
+
+@contextlib.asynccontextmanager
+async def queue_held(table):
+    may_end = threading.Event()
+    holding = asyncio.create_task(table.upsert_arrow(stream_after(lambda: may_end.wait(WAIT_S))))
+    try:
+        yield
+    finally:
+        may_end.set()
+        await holding
+
+
+async def stored(table):
+    return (await table.get(1))["n"]
+
+
+@in_loop
+async def test_the_later_call_wins_whichever_is_awaited_first(opened):
+    async with opened() as table:
+        for first, second in itertools.product(WRITES.values(), repeat=2):
+            await asyncio.gather(first(table, 1), second(table, 2))
+            assert await stored(table) == 2
+            earlier = first(table, 3)
+            await second(table, 4)
+            await earlier
+            assert await stored(table) == 4
+        assert await asyncio.gather(table.insert({"id": 2}), table.delete_where(table["id"] >= 2),
+                                    table.insert({"id": 2})) == [None, 1, None]
+
+
+@in_loop
+async def test_writes_that_are_given_up_in_the_queue_are_dropped(opened):
+    async with opened() as table:
+        async with queue_held(table):
+            for write in WRITES.values():
+                with pytest.raises(TimeoutError):
+                    await write(table, 1, timeout="1ms")
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(write(table, 2), 0.001)
+                asyncio.ensure_future(write(table, 3)).cancel()
+            WRITES["frame"](table, 4).close()
+        assert await table.increment(1, {"n": 10}) == {"n": 10}
+
+
+@in_loop
+async def test_the_other_rows_of_a_request_keep_their_values_and_outcomes(opened):
+    async with opened() as table:
+        table.insert((2, 2, b"dropped")).cancel()
+        writes = [table.insert((3, 3, buffer := bytearray(b"kept")))]
+        buffer[:] = b"changed"
+        table.increment(1, {"n": 100}).cancel()
+        writes += table.increment(1, {"n": 1}), table.insert({"id": 1})
+        inserted, sums, error = await asyncio.gather(*writes, return_exceptions=True)
+        assert (inserted, sums, type(error), error.key) == (None, {"n": 1}, RowExists, {"id": 1})
+        assert await table.get_many([2, 3]) == [None, (3, 3, b"kept")]
+
+
+@in_loop
+async def test_the_write_of_a_frame_is_a_coroutine_like_any_other(opened):
+    variable, seen, loop = contextvars.ContextVar("request"), [], asyncio.get_running_loop()
+
+    async def from_another_loop():
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(WRITES["frame"](table, 6), loop))
+
+    async with opened() as table:
+        assert inspect.iscoroutinefunction(table.upsert_arrow) and inspect.iscoroutinefunction(table.delete_where)
+        unawaited = table.delete_where(table["id"] == 1)
+        assert inspect.iscoroutine(unawaited) and await table.count() == 1
+        unawaited.close()
+        errors = await asyncio.gather(table.delete_where([]), WRITES["frame"](table, 1, timeout="soon"),
+                                      return_exceptions=True)
+        assert all(isinstance(error, InvalidArgument) for error in errors) and await stored(table) == 0
+        await (await asyncio.to_thread(WRITES["frame"], table, 5))
+        assert await stored(table) == 5
+        await asyncio.to_thread(asyncio.run, from_another_loop())
+        assert await stored(table) == 6
+        row = table.upsert({"id": 2})
+        variable.set("mine")
+        await asyncio.gather(row, table.upsert_arrow(stream_after(lambda: seen.append(variable.get()))))
+        assert seen == ["mine"]
+
+
+@pytest.mark.simulated
+@in_loop
+async def test_a_frame_does_not_time_out_while_earlier_writes_complete(opened):
+    async with opened() as table:
+        await asyncio.gather(*(table.upsert_arrow(stream_after(lambda: threading.Event().wait(0.2)), timeout=0.5)
+                               for _ in range(5)))
+        assert await table.count() == 2
+
+
+@in_loop
+async def test_closing_completes_a_queued_frame(opened):
+    async with opened() as table:
+        writing = asyncio.create_task(WRITES["frame"](table, 1, on_error="raise"))
+    assert await writing == 1
+
+
+@pytest.mark.parametrize("opened", ["cluster"], indirect=True)
+@in_loop
+async def test_a_write_to_a_paused_server_that_was_given_up_replaces_no_later_one(opened, cluster):
+    async with opened() as table:
+        for write, options in itertools.product(WRITES.values(), [{}, {"timeout": 0.02}]):
+            cluster.pause(*cluster.tservers)
+            try:
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(write(table, 1, **options), 0.05)
+                later = WRITES["row"](table, 2)
+                await asyncio.wait([later], timeout=0.01)
+            finally:
+                cluster.resume(*cluster.tservers)
+            await later
+            assert await table.increment(1, {"n": 1}) == {"n": 3}
