@@ -1,6 +1,6 @@
 """`kudu-storage wal ...`: commands that inspect write-ahead log segments. The work is in kudu_storage.wal.
 
-Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. All commands except `repair` are read-only.
+Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. Only `repair` and `reset-archive` write.
 Each command prints what it can read, and names the rest on standard error; the problems are the output of `verify`.
 """
 from __future__ import annotations
@@ -319,3 +319,28 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     if isinstance(result, FillReport):
         _finish((), result.notes, is_ok=result.complete)
     _finish(result.problems, is_ok=result.complete)
+
+
+@wal.command("reset-archive")
+@click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
+def reset_archive(directory: str) -> None:
+    """Make a log, or the logs of all tablets in DIR, forget their archive.
+
+    Each then accepts the archive that it is opened with, or none, and log GC goes on. The logs may be in use.
+    """
+    from kudu_storage.fs import Disk
+    from kudu_storage.fs.files.layout import WALS
+    from kudu_storage.fs.files.presence import is_dir
+    from kudu_storage.wal.archive_record import forget_archive, read_record
+    from kudu_storage.wal.missing_log import is_log, no_log
+
+    if is_log(directory):
+        logs = [Path(directory)]
+    elif is_dir(wals := Path(directory, WALS)):
+        logs = sorted(filter(is_dir, wals.iterdir()))
+    else:
+        raise click.UsageError(str(no_log(directory)))
+    for log in logs:
+        record = read_record(log)
+        forget_archive(str(log), Disk())
+        click.echo(f"{log}: " + ("had no archive" if record is None else f"forgot the archive {record.location}"))

@@ -46,8 +46,9 @@ from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, mark_by_age
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER
 from kudu_storage.wal.anchors import AnchorInfo
+from kudu_storage.wal.archive_record import recorded_facts
 from kudu_storage.wal.report import Problem, SegmentReport
-from kudu_storage.wal.retention import SegmentFacts, plan_gc
+from kudu_storage.wal.retention import ArchiveFacts, SegmentFacts, plan_gc
 from kudu_storage.wal.tools.verify import VerifyReport, verify
 
 
@@ -183,7 +184,8 @@ def _read_log(directory: Path | None, problems: list[Problem]) -> tuple[list[Sto
 
 
 def _facts(superblock: Superblock, now: float, rowsets: Sequence[RowSetInfo], uses: Sequence[StoreUse],
-           in_flight: InFlight | None, segments: Sequence[SegmentReport]) -> tuple[TabletFacts, dict[str, StoreUse]]:
+           in_flight: InFlight | None, segments: Sequence[SegmentReport],
+           archive: ArchiveFacts | None) -> tuple[TabletFacts, dict[str, StoreUse]]:
     spans = [(segment.max_index, segment.bytes) for segment in segments]
     known = named_stores(superblock)
     named = {_name_of(use): use for use in uses if not known.is_flushed(use.memrowset_id, use.rowset_id, use.dms_id)}
@@ -196,7 +198,8 @@ def _facts(superblock: Superblock, now: float, rowsets: Sequence[RowSetInfo], us
     config = superblock.message.extra_config
     facts = TabletFacts(
         superblock.tablet_id, now, stores, tuple(r.facts for r in rowsets if r.row_count),
-        tuple(r.deltas for r in rowsets), _log_facts(segments, [*(s.anchor for s in stores), *others], others, now),
+        tuple(r.deltas for r in rowsets),
+        _log_facts(segments, [*(s.anchor for s in stores), *others], others, now, archive),
         _history_mark(superblock, now), config.maintenance_priority, config.disable_compaction)
     return facts, named
 
@@ -213,7 +216,7 @@ def _seconds(timestamp: int | None, unknown: float) -> float:
 
 
 def _log_facts(segments: Sequence[SegmentReport], anchors: Sequence[AnchorFacts], others: tuple[AnchorFacts, ...],
-               now: float) -> LogFacts:
+               now: float, archive: ArchiveFacts | None) -> LogFacts:
     total = sum(segment.bytes for segment in segments)
     known = [SegmentFacts(segment.sequence, segment.min_index, segment.max_index, segment.bytes,
                           is_open=position == len(segments) - 1)
@@ -221,7 +224,7 @@ def _log_facts(segments: Sequence[SegmentReport], anchors: Sequence[AnchorFacts]
     last = max((segment.max_index for segment in segments if segment.max_index is not None), default=0)
     held = [AnchorInfo(anchor.log_index, anchor.owner, "store", anchor.since) for anchor in anchors]
     try:
-        plan = plan_gc(known, anchors=held, durable_index=last, now_micros=int(now * 1e6))
+        plan = plan_gc(known, anchors=held, durable_index=last, now_micros=int(now * 1e6), archive=archive)
     except KuduStorageError:            # two segments of one number: a problem says so
         return LogFacts(total, other_anchors=others)
     return LogFacts(total, plan.bytes, len(plan.remove), others)

@@ -49,6 +49,8 @@ from kudu_storage.errors import (
     WrongType,
 )
 from kudu_storage.fs.files.key_providers import provider_of
+from kudu_storage.fs.files.layout import ARCHIVE_RECORD
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.process.descriptors import require_descriptors
 from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
@@ -201,7 +203,8 @@ class Log(LogConsumers, LogAppender):
                 must pass it, and the same `durability`.
             key: 32 secret bytes with which a new log is encrypted. It then needs them each time.
             archive: A directory, or an s3://, gs:// or hdfs:// URL, to which each closed segment is copied before log
-                GC may remove it. It is not stored, so pass it each time.
+                GC may remove it. An opening that omits it later warns, and keeps what is not archived. See
+                `reset_archive()`.
             archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
                 too: seconds, or an age such as "5min". None means no bound.
             timeout: With `shared`, the seconds to wait for another process, at least two; None means no limit.
@@ -428,7 +431,7 @@ class Log(LogConsumers, LogAppender):
         """Close the active segment if it has entries, and wait until all that was appended so far is archived.
 
         Raises:
-            DiskError: The archive failed. Archiving is retried in the background.
+            DiskError: The archive failed, is not the log's, or has a gap. Archiving is retried in the background.
             InvalidArgument: The log was opened without `archive`.
             NoSpace, WaitTimeout, LogPoisoned, LogClosed: As for `flush()`.
         """
@@ -439,6 +442,21 @@ class Log(LogConsumers, LogAppender):
         began = time.monotonic()
         self._writer.flush(timeout_s)
         self._archive.flush(timeout_s, began, time.sleep if may_yield() else None)
+
+    def reset_archive(self) -> None:
+        """Forget the archive that the log has had so far, and accept the `archive` of this opening.
+
+        Without that option, this ends archiving. With it, this accepts another archive, an emptied one, or a gap, and
+        waits for the closed segments as `close()` does. Take a new backup then, since earlier ones may not reach them.
+
+        Raises:
+            DiskError, WaitTimeout: The new archive fails. Archiving is retried in the background.
+            LogPoisoned, LogClosed: The log cannot be used.
+        """
+        self._require_open()
+        self._require_directory()
+        if self._archive is not None:
+            self._archive.reset()
 
     @property
     def may_have_lost_tail(self) -> bool:
@@ -498,10 +516,9 @@ class Log(LogConsumers, LogAppender):
 
     def _stats(self) -> dict[str, Any]:
         state, segments = self._view()
-        if self._archive is not None:
+        if self._archive is not None and (archive := self._archive.stats()) is not None:
             pending = [f.bytes for f in segments if not f.is_open and f.sequence > self._archive.archived]
-            state["archive"] = {"pending_segments": len(pending), "pending_bytes": sum(pending),
-                                **self._archive.stats()}
+            state["archive"] = {"pending_segments": len(pending), "pending_bytes": sum(pending), **archive}
         return {
             "path": self._path, "last": str(self._writer.last), "durable": str(self.durable),
             "first_index": self.first_index, "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
@@ -679,7 +696,8 @@ class Log(LogConsumers, LogAppender):
         """
         if self._options.durability != OS:
             return int(state["durable_index"])
-        archived = 0 if self._archive is None else self._archive.archived
+        facts = None if self._archive is None else self._archive.facts()
+        archived = 0 if facts is None else facts.last_sequence
         synced = (f.last_index for f in reversed(segments) if f.sequence <= archived and f.last_index is not None)
         return min(int(state["written_index"]), next(synced, INDEX_MAX))
 
@@ -800,7 +818,7 @@ class ReadOnlyLog(LogView, Log):
 refuse(ReadOnlyLog, methods=(
     "append", "append_many", "append_replicate", "append_commit", "append_entries", "flush", "sync", "set_schema",
     "anchor", "gc", "gc_plan", "truncate_after", "aappend", "aappend_many", "consumer", "drop_consumer",
-    "reset_consumer", "flush_archive"),
+    "reset_consumer", "flush_archive", "reset_archive"),
     properties=("writer",))
 
 
@@ -850,10 +868,18 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
 def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHeader,
                 writer: LogWriter) -> Archive | None:
     if options.archive is None:
-        return None
+        return omitted_archive(directory)
     archive: Archive = importlib.import_module("kudu_storage.wal.archive.log_archive").LogArchive(
         options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
         is_synced=options.durability != OS)
+    return archive
+
+
+def omitted_archive(directory: LogDirectory) -> Archive | None:
+    """Return what stands in for the archive of a log that is opened without one, if it remembers any."""
+    if not exists(os.path.join(directory.path, ARCHIVE_RECORD)):
+        return None
+    archive: Archive = importlib.import_module("kudu_storage.wal.archive.omitted").OmittedArchive(directory)
     return archive
 
 
@@ -890,12 +916,16 @@ def _warn(text: str) -> None:
 
 
 def _flush_open_logs() -> None:
-    for log in _open_logs:
+    logs = [log for log in _open_logs if not log._closed and log._finalizer.is_pending and log._pid == os.getpid()]
+    for log in logs:
         try:
-            if not log._closed and log._finalizer.is_pending and log._pid == os.getpid():
+            if not log._closed:
                 log.flush()
         except KuduStorageError as error:
             _warn(f"an entry that was appended may not be in the log: {error}")
+    for log in logs:
+        if log._archive is not None:
+            log._archive.finish()
 
 
 _open_logs: WeakMembers[Log] = WeakMembers()

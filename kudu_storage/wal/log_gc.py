@@ -81,7 +81,7 @@ class Collector:
     policy: RetentionPolicy
     reading: LogReading
     disk: Disk
-    archive_facts: Callable[[], ArchiveFacts] | None = None
+    archive_facts: Callable[[], ArchiveFacts | None] | None = None
 
     def retaining(self, count: int) -> Collector:
         """Return a collector that also retains the newest `count` segments."""

@@ -8,7 +8,7 @@ G3  A segment with an operation at or above an anchor is never removed, whatever
 G4  A lagging reader retains a segment only while it and all later ones are at most `segments_max` segments and
     `lag_bytes_max` bytes. (Kudu's log_max_segments_to_retain also limits retention for peers, not for anchors.)
 G5  A retained segment lists all its reasons, not just the first. A removed one has none.
-G6  If the log has an archive, a segment that is not in it yet is never removed.
+G6  If the log has an archive, a segment that is not in it yet is never removed, nor any while it has a gap.
 
 Kudu's rules are in consensus/log.cc (GetPrefixSizeToGC). Anchors and the last durable index correspond to its retention
 index for durability, and lagging readers to its retention index for peers.
@@ -80,6 +80,7 @@ class ArchiveFacts:
     name: str
     last_sequence: int
     error: str | None = None
+    has_gap: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +210,11 @@ def plan_gc(segments: Sequence[SegmentFacts], *, anchors: Sequence[AnchorInfo] =
 
 
 def _archive_reasons(segment: SegmentFacts, archive: ArchiveFacts | None) -> list[Reason]:
-    if archive is None or segment.is_open or segment.sequence <= archive.last_sequence:
+    if archive is None or segment.is_open:
+        return []
+    if archive.has_gap:
+        return [Reason("archive", archive.name, detail=f"which fails: {archive.error}")]
+    if segment.sequence <= archive.last_sequence:
         return []
     failure = "" if archive.error is None else f", because archiving fails: {archive.error}"
     return [Reason("archive", archive.name, detail=f"which does not have wal-{segment.sequence:09d} yet{failure}")]

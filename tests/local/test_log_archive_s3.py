@@ -3,8 +3,11 @@ from __future__ import annotations
 
 import itertools
 import os
+import select
+import signal
 import subprocess
 import sys
+import threading
 
 import pytest
 from pyarrow.fs import FileSystem
@@ -15,6 +18,8 @@ from support.servers.s3 import create_versioned_bucket, limited_address, minio, 
 from kudu_storage import Log, rebuild
 from kudu_storage.errors import DiskError, MissingSegment
 from kudu_storage.fs.object_stores.paths import root_of
+from kudu_storage.wal.archive.layout import UNFINISHED, temporary_name
+from kudu_storage.wal.archive.stores import ObjectStore
 
 pytestmark = pytest.mark.real_time
 ID = "ab" * 16
@@ -117,3 +122,83 @@ def test_a_log_that_is_left_open_is_archived_at_exit(tmp_path, address):
                           timeout=120)
     assert (done.returncode, done.stderr) == (0, "")
     assert segments_in(root_of(address) / ID) == segments_in(tmp_path) != {}
+
+
+def test_a_segment_takes_ten_requests(tmp_path, relay, address):
+    with Log.open(tmp_path, create=True, archive=address) as log:
+        for size in 10, 7 << 20:
+            relay.allow(1000, (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE"))
+            log.append(os.urandom(size))
+            log.flush_archive()
+    assert 1000 - relay.requests_left == 10
+
+
+@pytest.mark.parametrize("theirs", [b"ours", b"theirs"])
+def test_a_clone_replaces_no_file_at_whichever_request_it_comes(port, relay, theirs):
+    def add(to_port, data):
+        store = ObjectStore(root_of(s3_address(to_port, f"bucket/clones/{theirs.decode()}")))
+        if store.add(ID, f"wal-{step}", temporary_name(f"wal-{step}", data), lambda: [data]):
+            added.append(data)
+        return store
+
+    def before_request():
+        if next(requests) == step:
+            add(port, theirs)
+
+    relay.before_request = before_request
+    for step in range(8):
+        added, requests = [], itertools.count()
+        store = add(relay.port, b"ours")
+        assert next(requests) > step and set(added) == {store.read(f"{ID}/wal-{step}", 0, 10)}
+
+
+def test_a_log_leaves_a_timeline_in_which_a_clone_claims_its_next_segment(tmp_path, address):
+    with Log.open(tmp_path, create=True, tablet_id=ID, archive=address) as log:
+        for _ in range(2):
+            log.append(b"x")
+            log.flush_archive()
+            (root_of(address) / ID / UNFINISHED / temporary_name("wal-000000002", b"other")).write_bytes(b"other")
+    assert list(segments_in(root_of(address) / ID)) == ["wal-000000001"]
+    assert segments_in(root_of(address) / f"{ID}.2") == segments_in(tmp_path)
+
+
+def test_closing_waits_for_a_store_that_needs_six_seconds_for_a_request(tmp_path, relay, address, caplog):
+    delays = [6, 6]
+    with Log.open(tmp_path, create=True, tablet_id=ID, archive=address) as log:
+        log.append(b"x")
+        relay.before_request = lambda: delays and threading.Event().wait(delays.pop())
+    assert not caplog.text and segments_in(root_of(address) / ID) == segments_in(tmp_path)
+
+
+FORKING = """
+import ctypes, os, sys
+from kudu_storage import Log
+log = Log.open("log", create=True, shared=True, archive=sys.argv[1], archive_timeout=0.01)
+log.append(b"x").wait()
+sys.stdin.readline()
+if not (os.fork() if sys.argv[2] == "hooks" else ctypes.PyDLL(None).fork()):
+    with Log.open("child", create=True, archive=sys.argv[1]) as own:
+        own.append(b"y")
+    sys.exit(7)
+print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
+"""
+
+
+@pytest.mark.parametrize("fork", ["hooks", "no hooks"])
+def test_a_child_that_is_forked_during_a_request_archives_and_ends(tmp_path, relay, address, fork):
+    is_held, may_go = threading.Event(), threading.Event()
+    relay.before_request = lambda: is_held.is_set() or (is_held.set(), may_go.wait())
+    with subprocess.Popen([sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, address, fork], text=True,
+                          cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          start_new_session=True) as program:
+        try:
+            assert is_held.wait(60)
+            print(file=program.stdin, flush=True)
+            assert select.select([program.stdout], [], [], 60)[0]
+            may_go.set()
+            assert program.communicate(timeout=60)[0] == "7\n"
+        finally:
+            may_go.set()
+            if program.poll() is None:
+                os.killpg(program.pid, signal.SIGKILL)
+    assert [len(segments_in(timeline)) for timeline in root_of(address).iterdir()] == [1, 1]

@@ -39,10 +39,11 @@ ADAPTED = [
      "closing.cancel()\n        await asyncio.wait([closing])\n        assert closing.cancelled()",
      "in_time = closing.cancel()\n        await asyncio.wait([closing])\n"
      "        assert closing.cancelled() == in_time"),
-    # This one deletes segments in place of log GC, which a log now reports as a loss.
+    # This one deletes segments in place of log GC, which a log now reports as a loss. Log GC itself no longer leaves
+    # a gap in the archive unless it is told to.
     ("tests/unit/replay/test_archived_logs.py",
      'for sequence in 1, 2:\n        os.unlink(f"log/wal-{sequence:09d}")',
-     'with Log.open("log") as log:\n        assert log.gc().segments == 2'),
+     'with Log.open("log") as log:\n        log.reset_archive()\n        assert log.gc().segments == 2'),
     # This one uses an argument that Python has only since 3.11.4.
     ("tests/local/test_backup.py", ', filter="data")', ")"),
     # This one does not quote Python's path, which has a space in the checks.

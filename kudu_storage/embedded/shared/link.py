@@ -72,9 +72,13 @@ class Link(Generic[_S]):
         """With which another process opens the same tablet."""
         return self._election.arguments
 
+    def successor(self) -> Link[_S]:
+        """Return another link to the same tablet, which connects at its first request."""
+        return Link(self.directory, self._election.service_type, self.arguments, self._closed_error)
+
     def for_child(self) -> Link[_S]:
-        """Return a link that takes this one's place in a forked child, and connects at its first request."""
-        link = Link(self.directory, self._election.service_type, self.arguments, self._closed_error)
+        """Return a link that takes this one's place in a forked child."""
+        link = self.successor()
         link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
         self._lock, self._connection, self._receiver = _thread.RLock(), None, None
         for call in self._calls.values():

@@ -19,7 +19,7 @@ from kudu_storage.wal.log import Log
 # The members of Log that a guest may use by name. All but the last kind can be repeated.
 PROPERTIES: Final = ("durable", "first_index", "last", "may_have_lost_tail", "term")
 QUICK_METHODS: Final = ("_consumer_position", "bytes_from", "consumers", "gc_plan", "get", "segments", "stats")
-SLOW_METHODS: Final = ("_commit_consumer", "gc", "sync")
+SLOW_METHODS: Final = ("_commit_consumer", "gc", "reset_archive", "sync")
 UNREPEATABLE_METHODS: Final = ("drop_consumer", "reset_consumer")
 
 _PART_BYTES: Final = 1 << 20

@@ -1,6 +1,7 @@
 """What a shared tablet has in each process that uses it: a link, which a fork replaces."""
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
@@ -8,9 +9,9 @@ from kudu_storage.background.threads import is_background_thread, refuse_eventle
 from kudu_storage.embedded.shared.link import Link
 from kudu_storage.embedded.shared.service import Arguments, Service
 from kudu_storage.embedded.shared.status import owner_pid
-from kudu_storage.errors import WrongType
+from kudu_storage.errors import KuduStorageError, WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
-from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
 
 _S = TypeVar("_S", bound=Service)
@@ -77,4 +78,15 @@ def _replace_links() -> None:
         membership._link = membership._link.for_child()
 
 
+def _hand_over_archived() -> None:
+    """Close what a worker owns and archives, or guests could write after it has archived its last segment."""
+    for membership in _memberships:
+        link = membership.link
+        if (service := link.local) is not None and service.log._options.archive is not None:
+            membership._link = link.successor()
+            with contextlib.suppress(KuduStorageError):     # The log has reported any loss.
+                link.close("the end of the worker")
+
+
 after_fork_in_child(_replace_links)
+at_worker_end(_hand_over_archived)

@@ -14,11 +14,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
+from kudu_storage.fs.object_stores.forked import in_flight
 from kudu_storage.process import own_process
 from kudu_storage.process.unpatched import original
 
 GRACE_S: Final = 5.0
 _LOOK_EVERY_S: Final = 0.1
+_REQUESTS_PER_CALL: Final = 3       # of a rename
+_REQUEST_S_MAX: Final = 12.0
 _Result = TypeVar("_Result")
 
 
@@ -27,8 +30,8 @@ class _Call(Generic[_Result]):
 
     _result: _Result
 
-    def __init__(self, function: Callable[[], _Result]) -> None:
-        self._function = function
+    def __init__(self, function: Callable[[], _Result], limit_s: float) -> None:
+        self._function, self.limit_s = function, limit_s
         self._error: BaseException | None = None
         self._running: _thread.LockType = original(_thread, "allocate_lock")()
         self.began, self.has_ended = time.monotonic(), False
@@ -42,7 +45,7 @@ class _Call(Generic[_Result]):
 
     def _run(self) -> None:
         try:
-            with own_process.delaying_exit():
+            with own_process.delaying_exit(), in_flight():
                 self._result = self._function()
         except BaseException as error:
             self._error = error
@@ -68,6 +71,7 @@ class Calls:
     def __init__(self, limit_s: float) -> None:
         self._limit_s = limit_s
         self._hurried_at = self._silent_since = math.inf
+        self.next_response_by = -math.inf
         self._given_up: set[_Call[Any]] = set()
 
     @property
@@ -79,12 +83,12 @@ class Calls:
         """Shorten the waits of all threads, until a later call has its response in time (Q1)."""
         self._hurried_at = min(self._hurried_at, time.monotonic())
 
-    def run(self, function: Callable[[], _Result]) -> _Result:
+    def run(self, function: Callable[[], _Result], limit_s: float | None = None) -> _Result:
         """Return the function's result. Raises its exception, or TimeoutError."""
         for earlier in list(self._given_up):        # Q2
             self._wait(earlier)
             self._given_up.discard(earlier)
-        call = _Call(partial(self._noting_silence, function))
+        call = _Call(partial(self._noting_silence, function), limit_s or self._limit_s)
         call.start()
         self._wait(call)
         if call.began > self._hurried_at + GRACE_S:     # The abandoned work has ended, and this is other work.
@@ -93,7 +97,7 @@ class Calls:
 
     def run_unawaited(self, function: Callable[[], object]) -> None:
         """Begin a call that is given up at once. The function itself must keep from overtaking others."""
-        call = _Call(function)
+        call = _Call(function, self._limit_s)
         call.start()
         self._given_up.add(call)
 
@@ -105,7 +109,8 @@ class Calls:
             now = time.monotonic()
             self._silent_since = min(self._silent_since, now) if now - began > GRACE_S else math.inf
             raise
-        self._silent_since = math.inf
+        self._silent_since, now = math.inf, time.monotonic()
+        self.next_response_by = now + _REQUESTS_PER_CALL * min(now - began, _REQUEST_S_MAX)
         return result
 
     def _wait(self, call: _Call[Any]) -> None:
@@ -118,7 +123,9 @@ class Calls:
             raise
         if not call.has_ended:
             self._given_up.add(call)
+            if time.monotonic() >= call.began + call.limit_s:
+                self._silent_since = min(self._silent_since, time.monotonic())
             raise TimeoutError(f"the store has not responded for {time.monotonic() - call.began:.0f} s")
 
     def _deadline_of(self, call: _Call[Any]) -> float:
-        return min(call.began + self._limit_s, max(call.began, min(self._hurried_at, self._silent_since)) + GRACE_S)
+        return min(call.began + call.limit_s, max(call.began, min(self._hurried_at, self._silent_since)) + GRACE_S)

@@ -23,6 +23,7 @@ from urllib.parse import parse_qs, quote, unquote
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.object_stores.calls import Calls
+from kudu_storage.fs.object_stores.forked import keep_in_children, watch_forks
 from kudu_storage.process.extras import import_pyarrow
 
 SCHEMES: Final = {"s3": "s3", "s3a": "s3", "gs": "gs", "hdfs": "hdfs"}      # with pyarrow's name for each
@@ -34,8 +35,9 @@ _ADDRESS: Final = re.compile(r"\s*[\w+.@-]+:/")
 _PUBLIC_OPTIONS: Final = ("region", "scheme", "endpoint_override", "retry_limit_seconds")
 _TRANSFER_BYTES: Final = 8 * MIB     # of one call, which for a read is a request
 # A request is repeated after this time without a byte. The pauses before the retries add up to six seconds.
-_S3_SILENCE_S: Final = 3
+_S3_SILENCE_S: Final = 12
 _S3_RETRIES: Final = 8
+_S3_LOOKUP_S_MAX: Final = 35.0      # A lookup transfers nothing, so it need not wait for all retries.
 # pyarrow takes these only in an address, which in turn cannot set the retries.
 _S3_ADDRESS_OPTIONS: Final = frozenset({"tls_ca_dir_path", "tls_verify_certificates", "smart_defaults"})
 _CALL_S_MAX: Final = 900.0          # for stores whose libraries wait longer, and for transfers that only trickle
@@ -78,11 +80,14 @@ class StoreAddress:
     def open(self) -> RemotePath:
         """Return the directory that the address names, which need not exist. Raises DiskError or MissingExtra."""
         file_systems, calls = self.import_file_systems(), Calls(_CALL_S_MAX)
+        watch_forks()
 
         def connect() -> tuple[Any, str]:
             files, key = file_systems.FileSystem.from_uri(self.url)
             if files.type_name == "s3" and _S3_ADDRESS_OPTIONS.isdisjoint(parse_qs(self.url.partition("?")[2])):
                 _, (settings,) = files.__reduce__()     # the arguments of its constructor
+                if "allow_delayed_open" in settings:    # A small file then takes one request instead of three.
+                    settings["allow_delayed_open"] = True
                 files = file_systems.S3FileSystem(**{
                     **settings, "request_timeout": _S3_SILENCE_S,
                     "retry_strategy": file_systems.AwsDefaultS3RetryStrategy(_S3_RETRIES)})
@@ -91,6 +96,7 @@ class StoreAddress:
         with self.translating_errors("open the store", None):
             files, key = calls.run(connect)
         root_key = key.rstrip("/") or "/"
+        keep_in_children(calls, files)
         return RemotePath(root_key, _Store(self, root_key, files, calls))
 
     @contextmanager
@@ -152,13 +158,42 @@ class RemotePath:
         """Have all threads give up a call that takes long, from now on (object_stores/calls.Q1)."""
         self._store.calls.hurry()
 
-    def _call(self, action: str, function: Callable[[], _Result]) -> _Result:
+    @property
+    def next_response_by(self) -> float:
+        """The monotonic time by which a call should end, if the store is as slow as it was in the last one."""
+        return self._store.calls.next_response_by
+
+    def _call(self, action: str, function: Callable[[], _Result], limit_s: float | None = None) -> _Result:
         with self._store.address.translating_errors(action, str(self)):
-            return self._store.calls.run(function)
+            return self._store.calls.run(function, limit_s)
+
+    def _look_up(self, function: Callable[[], _Result]) -> _Result:
+        return self._call("look up the path", function, _S3_LOOKUP_S_MAX if self._is_in_s3 else None)
+
+    @property
+    def _is_in_s3(self) -> bool:
+        return self._store.address.prefix == "s3://"
+
+    def file_size(self) -> int | None:
+        """Return None if there is no such file. Unlike stat(), it makes no second request to look for a directory."""
+        def size() -> int | None:
+            try:
+                return int(self._store.files.open_input_file(self._key).size())
+            except FileNotFoundError:
+                return None
+
+        if self._is_in_s3:
+            try:
+                return self._look_up(size)
+            except DiskError:       # M3
+                if self._store.calls.is_silent:
+                    raise
+        info = self._info()
+        return int(info.size) if info.is_file else None
 
     def _info(self) -> Any:
         try:
-            return self._listed or self._call("look up the path", lambda: self._store.files.get_file_info(self._key))
+            return self._listed or self._look_up(lambda: self._store.files.get_file_info(self._key))
         except DiskError as error:
             if self._store.calls.is_silent:
                 raise
@@ -214,7 +249,11 @@ class RemotePath:
 
     def rename(self, name: str) -> None:
         """Rename a file within its directory. The new name appears atomically, but the old one may remain."""
-        self._call("rename the file", lambda: self._store.files.move(self._key, (self.parent / name)._key))
+        self.move_to(self.parent / name)
+
+    def move_to(self, target: RemotePath) -> None:
+        """Like rename(), into any directory that exists."""
+        self._call("rename the file", lambda: self._store.files.move(self._key, target._key))
 
     def unlink(self) -> None:
         self._call("delete the file", lambda: self._store.files.delete_file(self._key))

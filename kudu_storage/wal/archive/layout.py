@@ -3,6 +3,8 @@
     ARCHIVE/<tablet id>/wal-000000001       a copy of a closed segment
     ARCHIVE/<tablet id>/keys/<digest>       an instance file with a wrapped server key, for an encrypted log
     ARCHIVE/<tablet id>/latest              the name and the writer of the last segment (latest.py)
+    ARCHIVE/<tablet id>/origin              the log's host, path and table (origin.py)
+    ARCHIVE/<tablet id>/expired             the name of the first segment that has not expired, if any has
     ARCHIVE/<tablet id>.2/                  the second timeline, with the same layout
 
 A timeline holds one history of a log. Names that begin with a dot are unfinished copies.
@@ -15,6 +17,8 @@ from typing import Final
 
 from kudu_storage.fs.files.key_providers import WrappedKey
 
+EXPIRED: Final = "expired"
+UNFINISHED: Final = ".kudutmp"
 _TIMELINE: Final = re.compile(r"([\w-]{1,200})(?:\.([2-9]|[1-9]\d{1,8}))?", re.ASCII)
 
 
@@ -37,4 +41,4 @@ def key_name(key: WrappedKey) -> str:
 def temporary_name(name: str, content_mark: bytes) -> str:
     """Return the name under which a file is written. A retry replaces what a crash left, and another writer does not.
     """
-    return f".kudutmp.{name}.{hashlib.sha256(content_mark).hexdigest()[:16]}"
+    return f"{UNFINISHED}.{name}.{hashlib.sha256(content_mark).hexdigest()[:16]}"

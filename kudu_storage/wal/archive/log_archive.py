@@ -4,8 +4,9 @@ A1  `archived` rises only past segments that are durable in the archive, and log
 A2  A segment is durable in the log before it is archived, so a power loss does not leave the archive ahead.
 A3  Nothing that was read from the log's files before or during a truncation counts after it.
 A4  The segment in which a write failed is not archived. Recovery decides where it ends.
-A5  A segment follows its predecessor in its timeline, or else begins a new one with a warning. A timeline that has gone
-    with its file system is waited for, because the directory is then an empty mount point.
+A5  A segment follows its predecessor in its timeline, or else begins a new one with a warning.
+A6  Nothing is written to an archive other than the recorded one, which may be an empty mount point.
+A7  After a gap, archiving goes on, so that rebuilds see the gap. It is an error, and stops log GC, until a reset.
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
@@ -28,15 +29,27 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.backoff import backoff_s
-from kudu_storage.errors import DiskError, InternalError, InvalidArgument, KuduStorageError, LogClosed, WaitTimeout
+from kudu_storage.errors import (
+    DiskError,
+    InternalError,
+    InvalidArgument,
+    KuduStorageError,
+    LogClosed,
+    NotFound,
+    WaitTimeout,
+)
 from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.recognition import first_missing, require_recorded
+from kudu_storage.wal.archive.recorder import Recorder
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
 from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
 from kudu_storage.wal.archive_options import ArchiveOptions
 from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.archive_record import ArchiveRecord
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
@@ -57,7 +70,7 @@ class _Place:
     """What the logs of one archive share. Any thread may set its fields."""
 
     def __init__(self) -> None:
-        self.objects: ObjectStore | None = None
+        self.root: RemotePath | None = None
         self._listing: tuple[float, dict[str, int]] = -math.inf, {}     # until when it is used, and its numbers
         self.progress_at = -math.inf
         self.given_up_at = -math.inf    # when a caller last waited long in vain
@@ -109,11 +122,14 @@ class LogArchive(Archive):
         self._closed_sequence = writer.segment_progress[0]
         self.archived = 0                   # A1
         self._waiters: set[Signal] = set()
+        self._has_warned_of_rest = False
+        self._recorder = Recorder(directory, options.name)
         # Only the thread that works for the log writes the rest, except that a waiter cancels the backoff.
         self._timeline: Timeline | None = None
         self._timeline_generation = -1
         self._shared: set[int] = set()      # the segments that the timeline had when it was chosen
-        self._device = 0                    # of the timeline's file system
+        self._lost_number = 0               # of the timeline in which a clone has just been first
+        self._store: Store | None = None
         self._attempt_count = 0
         self._failure: tuple[int, KuduStorageError] | None = None       # of the last attempt, with its number
         self._failure_count = 0             # in a row
@@ -122,12 +138,30 @@ class LogArchive(Archive):
         self._failing_since: float | None = None
 
     def start(self) -> None:
+        self._record_location()
+        self._recorder.look_for_gap()
         if self.options.address is not None:
             _register_exit()
         if not self._archiver.watch(self):
             _log.warning("log %s: no thread can be started to archive it, so only flush_archive() and close() do",
                          self._directory.path)
         self.hurry()
+
+    def _record_location(self) -> None:
+        self._recorder.begin()
+
+    def reset(self) -> None:
+        """Raises as Log.reset_archive()."""
+        with uninterrupted, self._recorder.lock:
+            self._recorder.forget()
+            with self._lock:
+                if self._is_active:     # An attempt in progress has read the former record.
+                    self._generation += 1
+                    self.archived = 0
+            self._record_location()
+        if (error := self.catch_up(PATIENCE_S)) is not None:
+            raise error
+        self._note_success()
 
     def hurry(self) -> None:
         """Begin any work that is due, without waiting for the next poll."""
@@ -137,20 +171,25 @@ class LogArchive(Archive):
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def error(self) -> KuduStorageError | None:
-        """Why the last attempt failed, or None if it succeeded."""
+        """Why the last attempt failed, or else the gap, or None. It does not block."""
         failure = self._failure
-        return None if failure is None else failure[1]
+        return self._recorder.gap_error() if failure is None else failure[1]
 
     def facts(self) -> ArchiveFacts:
-        error = self.error
-        return ArchiveFacts(self.options.name, self.archived, None if error is None else str(error))
+        archived = self.archived        # first, because a gap is recorded before this rises
+        has_gap, error = self._has_gap(), self.error
+        return ArchiveFacts(self.options.name, archived, None if error is None else str(error), has_gap)
+
+    def _has_gap(self) -> bool:
+        """Another process may have reset it."""
+        return self._recorder.gap_since is not None and self._recorder.look_for_gap()
 
     def stats(self) -> dict[str, Any]:
-        timeline, error = self._timeline, self.error
+        timeline, facts = self._timeline, self.facts()
         return {"path": self.options.name, "timeout": self.timeout_s,
                 "timeline": None if timeline is None else timeline.name, "last_archived_segment": self.archived or None,
-                "last_success": self._last_success, "last_error": None if error is None else str(error),
-                "failing_since": self._failing_since}
+                "last_success": self._last_success, "last_error": facts.error,
+                "failing_since": self._recorder.gap_since or self._failing_since}
 
     def _progress(self) -> tuple[int, float | None]:
         """Return the last segment that can be archived, and the age of the active one's first entry."""
@@ -182,6 +221,8 @@ class LogArchive(Archive):
         if not self._wait_across_truncations(lambda: deadline, sleep, rolls=True):
             raise WaitTimeout(f"the log is not archived after {timeout_s:g} s", path=self.options.name,
                               advice="wait again; archiving goes on")
+        if self._has_gap() and (error := self._recorder.gap_error()) is not None:
+            raise error
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
         """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""
@@ -190,8 +231,7 @@ class LogArchive(Archive):
             patience_s = 0      # Otherwise a process would wait for each of its thousands of logs in turn.
 
         def deadline() -> float:
-            progress_at = self._progress_at if self._archiver.is_running(self) else place.progress_at
-            return max(began, progress_at) + patience_s
+            return max(began, self._last_progress()) + patience_s
 
         try:
             if self._wait_across_truncations(deadline, None, rolls=rolls):
@@ -202,6 +242,11 @@ class LogArchive(Archive):
         if time.monotonic() - began >= _SLOW_FAILURE_S:
             place.given_up_at = time.monotonic()
         return error
+
+    def _last_progress(self) -> float:
+        place = self.place
+        progress_at = self._progress_at if self._archiver.is_running(self) else place.progress_at
+        return progress_at if place.root is None else max(progress_at, place.root.next_response_by)
 
     def _wait_across_truncations(self, deadline: Callable[[], float], sleep: Callable[[float], object] | None, *,
                                  rolls: bool) -> bool:
@@ -264,6 +309,24 @@ class LogArchive(Archive):
         self._wake_waiters()
         self.hurry()
 
+    def leave(self) -> None:
+        """Call it before the writer of a shared log is closed."""
+
+    def finish(self) -> None:
+        """Archive all that is written, or log a warning, because the process may end without closing the log."""
+        if self._is_active:
+            self._archive_rest(rolls=True)
+
+    def _archive_rest(self, *, rolls: bool) -> None:
+        if (error := self.catch_up(PATIENCE_S, rolls=rolls)) is not None:
+            self._warn_of_rest(error)
+
+    def _warn_of_rest(self, error: KuduStorageError) -> None:
+        if not self._has_warned_of_rest:
+            self._has_warned_of_rest = True
+            _log.warning("log %s: closed with segments that are not archived, which the next open archives: %s",
+                         self._directory.path, error)
+
     def close(self) -> None:
         """Archive what the closed writer has left, or log a warning. An exception of a signal handler ends the wait."""
         if os.getpid() != self._pid:
@@ -274,10 +337,8 @@ class LogArchive(Archive):
             return
         try:
             with interruptible:
-                error = self.catch_up(PATIENCE_S) if self._is_active else None
-            if error is not None:
-                _log.warning("log %s: closed with segments that are not archived, which the next open archives: %s",
-                             self._directory.path, error)
+                if self._is_active:
+                    self._archive_rest(rolls=False)
         finally:
             with uninterrupted, self._lock:
                 self._generation, self._is_active = -1, False
@@ -322,9 +383,10 @@ class LogArchive(Archive):
             with self._local_segment(generation, sequence) as segment:
                 self._make_durable(segment)
                 if not self._timeline.add(segment, self._note_progress):
-                    self._timeline_generation, self._shared = -1, set()
-                    self._set_archived(generation, 0)
+                    self._timeline_generation, self._shared, self._lost_number = -1, set(), self._timeline.number
+                    self._set_archived(generation, 0, is_stored=False)
                     return
+                self._lost_number = 0
                 if sequence == closed:
                     self._timeline.note_latest(segment)
             self._set_archived(generation, sequence)
@@ -338,28 +400,35 @@ class LogArchive(Archive):
                     sizes[file.sequence] = os.stat(file.path).st_size
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
-        store, previous = self._open_store(), self._timeline
-        device = store.device()
-        if previous is not None and device != self._device and not store.is_dir(previous.name):      # A5
-            raise DiskError("the archive's file system is not mounted, or was replaced", path=self.options.name,
-                            advice=f"mount it; if it is a new one, create the directory {previous.name} in the archive")
+        store, record = self._open_store(), self._recorder.read()
+        require_recorded(store, self.options.name, record, min(sizes))      # A6
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
-            functools.partial(self._local_segment, generation))
+            functools.partial(self._local_segment, generation), self._lost_number)
+        if (missing := first_missing(store, record, timeline, min(sizes))) is not None:     # A7
+            with self._recorder.lock:
+                self._require_generation(generation)
+                self._recorder.note_gap(missing, record)
         store.prepare(timeline.name)
+        if timeline.name != record.timeline:
+            timeline.note_origin(self._directory.path)
         if shared is None and (timeline.number > 1 or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
                          "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))
-        self._device = device
+        if shared and min(sizes) not in shared:
+            shared.update(range(min(sizes), min(timeline.first_unexpired(), max(shared))))
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
-        self._set_archived(generation, min(sizes) - 1)
+        self._set_archived(generation, min(sizes) - 1, is_stored=False)
 
     def _open_store(self) -> Store:
-        if self.options.address is None:
-            return DirectoryStore(self.options.target, self._directory.disk)
-        self.place.objects = self.place.objects or ObjectStore(self.options.address.open())
-        return self.place.objects
+        if self._store is None:
+            if self.options.address is None:
+                self._store = DirectoryStore(self.options.target, self._directory.disk, self._directory.path)
+            else:
+                self.place.root = self.place.root or self.options.address.open()
+                self._store = ObjectStore(self.place.root)
+        return self._store
 
     @contextlib.contextmanager
     def _local_segment(self, generation: int, sequence: int) -> Iterator[Segment]:
@@ -383,9 +452,14 @@ class LogArchive(Archive):
                 self._writer.poison(error.errno or errno.EIO)
             raise
 
-    def _set_archived(self, generation: int, sequence: int) -> None:
+    def _set_archived(self, generation: int, sequence: int, *, is_stored: bool = True) -> None:
+        """`is_stored` says whether the timeline is known to have that segment."""
         while sequence + 1 in self._shared:
-            sequence += 1
+            sequence, is_stored = sequence + 1, True
+        if is_stored and self._timeline is not None:
+            # Log GC may have removed a segment that was archived and recorded before.
+            with self._recorder.lock, contextlib.suppress(NotFound), self._local_segment(generation, sequence) as last:
+                self._recorder.write(ArchiveRecord.up_to(last, self.options.name, self._timeline.name))
         with self._lock:
             self._require_generation(generation)
             self.archived = sequence
@@ -435,8 +509,8 @@ def _register_exit() -> None:
 def _finish_object_stores() -> None:
     archives = [log for log in process_archiver().logs() if isinstance(log, LogArchive) and log.options.address]
     for archive in archives:
-        with contextlib.suppress(KuduStorageError):     # Closing the log reports what is left.
+        with contextlib.suppress(KuduStorageError):     # Closing the log reports it.
             archive._writer.flush(PATIENCE_S)
-        archive.catch_up(PATIENCE_S, rolls=True)
+        archive.finish()
     for archive in archives:
         archive.place.is_shut_down = True

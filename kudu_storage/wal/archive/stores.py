@@ -5,25 +5,30 @@ Paths are relative to the archive. Each failure is an OSError, which is never ta
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import posixpath
-from collections.abc import Callable, Iterable
-from pathlib import Path
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Protocol
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
-from kudu_storage.fs.files.presence import exists, is_dir, is_file
-from kudu_storage.fs.files.replacement import replacing
+from kudu_storage.fs.files.permissions import Permissions, give_away, restrict
+from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.object_stores.paths import RemotePath
+from kudu_storage.wal.archive.layout import UNFINISHED
 
+_log = get_logger(__name__)
 PIECE_BYTES: Final = MIB
 # Returns a file's content in pieces of PIECE_BYTES, anew for each call.
 Content = Callable[[], Iterable[bytes]]
-_LOOKUPS_MAX: Final = 16        # For more files than this, one listing is cheaper than a request for each.
+_LOOKUPS_MAX: Final = 16        # For more files than this, one listing is cheaper than a request for each,
+_LISTED_PER_LOOKUP: Final = 200     # unless the directory has this many times as many.
+_CHECKED_BYTES: Final = 256
 
 
 class Store(Protocol):
@@ -32,29 +37,32 @@ class Store(Protocol):
 
     def is_dir(self, path: str) -> bool: ...
 
-    def device(self) -> int:
-        """Return the number of the file system in which the archive is or would be created, or 0 for a URL."""
-
-    def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
-        """Return the sizes of those files that exist."""
+    def sizes(self, directory: str, names: list[str], file_count: int = 0) -> dict[str, int]:
+        """Return the sizes of those files that exist. `file_count` estimates how many the directory has."""
 
     def read(self, path: str, offset: int, size: int) -> bytes: ...
 
     def prepare(self, directory: str) -> None:
         """Create a directory if necessary. It is then durable, with the files that a killed process has put there."""
 
-    def add(self, directory: str, name: str, temporary: str, content: Content) -> bool:
-        """Create a file atomically and durably, and check it. Returns False, and changes nothing, if it exists."""
+    def add(self, directory: str, name: str, temporary: str, content: Content,
+            model: Permissions | None = None) -> bool:
+        """Create a file atomically and durably, and check it. Returns False, and changes nothing, if it exists.
 
-    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+        It may also return False while another writer adds other content, as its `temporary_name()` shows. In a
+        directory, the file has no more readers than `model`.
+        """
+
+    def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         """Replace a small file atomically. After a power loss it may be the previous one."""
 
 
 class DirectoryStore:
-    """An archive on a mounted file system."""
+    """An archive on a mounted file system. What it writes has no more readers than the directory `source`."""
 
-    def __init__(self, root: str, disk: Disk) -> None:
-        self._root, self._disk = root, disk
+    def __init__(self, root: str, disk: Disk, source: str | None = None) -> None:
+        self._root, self._disk, self._source = root, disk, source
+        self._has_warned = False
 
     def names(self, directory: str) -> list[str]:
         try:
@@ -65,11 +73,7 @@ class DirectoryStore:
     def is_dir(self, path: str) -> bool:
         return bool(self.sizes("", [path]))
 
-    def device(self) -> int:
-        root = Path(self._root)
-        return next(place for place in (root, *root.parents) if exists(place)).stat().st_dev
-
-    def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
+    def sizes(self, directory: str, names: list[str], file_count: int = 0) -> dict[str, int]:
         found = {}
         for name in names:
             with contextlib.suppress(FileNotFoundError):
@@ -86,6 +90,7 @@ class DirectoryStore:
     def prepare(self, directory: str) -> None:
         path = os.path.join(self._root, directory)
         self._make(path)
+        self._restrict(path, None)
         self._disk.sync_dir(path)
 
     def _make(self, path: str) -> None:
@@ -94,6 +99,8 @@ class DirectoryStore:
             self._make(parent)
             try:
                 self._disk.make_dir(path)
+                if self._source is not None:
+                    give_away(path, Permissions.of(self._source))
             except DiskError:
                 if not os.path.isdir(path):     # Another log may have made it.
                     raise
@@ -101,30 +108,67 @@ class DirectoryStore:
             return      # This user has not made it.
         self._disk.sync_dir(parent)
 
-    def add(self, directory: str, name: str, temporary: str, content: Content) -> bool:
+    def add(self, directory: str, name: str, temporary: str, content: Content,
+            model: Permissions | None = None) -> bool:
         directory = os.path.join(self._root, directory)
         path, temporary = os.path.join(directory, name), os.path.join(directory, temporary)
         with contextlib.closing(_locked(directory)):
-            is_new = not os.path.lexists(path)
-            if is_new:
-                self._write(path, temporary, content)
+            is_new = not os.path.lexists(path) and self._create(path, temporary, content, model)
             self._disk.sync_dir(directory)
             return is_new
 
-    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+    def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         path, temporary = (os.path.join(self._root, directory, one) for one in (name, temporary))
-        self._write(path, temporary, lambda: [data])
+        with self._written(temporary, lambda: [data], model):
+            self._disk.rename(temporary, path)
 
-    def _write(self, path: str, temporary: str, content: Content) -> None:
+    def _create(self, path: str, temporary: str, content: Content, model: Permissions | None) -> bool:
+        """Unlike a rename, a link replaces nothing. On NFS, a directory's lock does not exclude other machines."""
+        with self._written(temporary, content, model):
+            try:
+                self._disk.link(temporary, path)
+            except DiskError as error:
+                if error.errno == errno.EEXIST or os.path.lexists(path):
+                    return False
+                self._disk.rename(temporary, path)      # Some file systems have no links.
+        return True
+
+    @contextlib.contextmanager
+    def _written(self, temporary: str, content: Content, model: Permissions | None) -> Iterator[None]:
+        """Within the block, the temporary file is complete, checked and synced."""
         if os.path.lexists(temporary):
             self._disk.unlink(temporary)
-        with replacing(path, self._disk, temporary=temporary) as fd:
-            offset = 0
-            for piece in content():
-                self._disk.write(fd, piece, offset, temporary)
-                offset += len(piece)
-            if any(os.pread(fd, PIECE_BYTES, i * PIECE_BYTES) != piece for i, piece in enumerate(content())):
-                raise DiskError("the copy differs from the original", path=temporary)
+        fd = self._disk.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+        try:
+            try:
+                self._restrict(fd, model)
+                offset = 0
+                for piece in content():
+                    self._disk.write(fd, piece, offset, temporary)
+                    offset += len(piece)
+                if any(os.pread(fd, PIECE_BYTES, i * PIECE_BYTES) != piece for i, piece in enumerate(content())):
+                    raise DiskError("the copy differs from the original", path=temporary)
+                self._disk.sync(fd, temporary)
+            finally:
+                self._disk.close(fd)
+            yield
+        finally:
+            if os.path.lexists(temporary):
+                with contextlib.suppress(DiskError):
+                    self._disk.unlink(temporary)
+
+    def _restrict(self, file: str | int, model: Permissions | None) -> None:
+        if self._source is not None:
+            source = Permissions.reaching(self._source, seen_from=self._root)
+            model = source if model is None else model.behind(source)._replace(user=model.user or source.user)
+        try:
+            if model is not None:
+                restrict(file, model)
+        except PermissionError:     # The directory is another user's, or the file system's modes are fixed.
+            if isinstance(file, int) and not self._has_warned:
+                self._has_warned = True
+                _log.warning("archive %s: the permissions of its files cannot be changed, so it may have more readers "
+                             "than the log", self._root)
 
 
 def _locked(directory: str) -> LockFile:
@@ -145,6 +189,7 @@ class ObjectStore:
 
     def __init__(self, root: RemotePath) -> None:
         self._root = root
+        self._writer_mark = os.urandom(4).hex()
 
     def names(self, directory: str) -> list[str]:
         return [path.name for path in (self._root / directory if directory else self._root).iterdir()]
@@ -152,13 +197,11 @@ class ObjectStore:
     def is_dir(self, path: str) -> bool:
         return is_dir(self._root / path)
 
-    def device(self) -> int:
-        return 0
-
-    def sizes(self, directory: str, names: list[str]) -> dict[str, int]:
+    def sizes(self, directory: str, names: list[str], file_count: int = 0) -> dict[str, int]:
         place, wanted = self._root / directory, set(names)
-        paths = place.iterdir() if len(names) > _LOOKUPS_MAX else [(place / name).looked_up() for name in names]
-        return {path.name: path.stat().st_size for path in paths if path.name in wanted and is_file(path)}
+        if len(names) > max(_LOOKUPS_MAX, file_count // _LISTED_PER_LOOKUP):
+            return {path.name: path.stat().st_size for path in place.iterdir() if path.name in wanted and is_file(path)}
+        return {name: size for name in names if (size := (place / name).file_size()) is not None}
 
     def read(self, path: str, offset: int, size: int) -> bytes:
         with (self._root / path).open("rb", size) as file:
@@ -168,20 +211,39 @@ class ObjectStore:
     def prepare(self, directory: str) -> None:
         """Do nothing: writing a file creates its directory."""
 
-    def add(self, directory: str, name: str, temporary: str, content: Content) -> bool:
+    def add(self, directory: str, name: str, temporary: str, content: Content,
+            model: Permissions | None = None) -> bool:
+        """pyarrow has no conditional writes, so an unfinished copy also claims its name.
+
+        A writer looks for other claims after it has made its own, and then for the file. It keeps its claim until the
+        file exists. So of two writers, at least one sees the other's claim or file.
+        """
         # A stream stores what was written so far when it is closed or dropped, so it cannot have the final name.
-        unfinished, size = self._root / posixpath.join(directory, temporary), 0
-        with contextlib.closing(unfinished.create()) as upload:
+        path, staging = (self._root / posixpath.join(directory, one) for one in (name, UNFINISHED))
+        own, size, tail = staging / f"{temporary}.{self._writer_mark}", 0, b""
+        with contextlib.closing(own.create()) as upload:
             for piece in content():
                 upload.write(piece)
-                size += len(piece)
-        if unfinished.stat().st_size != size:
-            raise DiskError("the copy has another size than the original", path=str(unfinished))
-        if self.sizes(directory, [name]):
-            unfinished.unlink()
+                size, tail = size + len(piece), piece[-_CHECKED_BYTES:]
+        claims = [one for one in staging.iterdir() if one == own or one.name.startswith(f"{UNFINISHED}.{name}.")]
+        if any(not claim.name.startswith(temporary) for claim in claims) or path.file_size() is not None:
+            with contextlib.suppress(DiskError):
+                own.unlink()
             return False
-        unfinished.rename(name)
+        try:
+            with own.open("rb", _CHECKED_BYTES) as file:
+                file.seek(size - len(tail))
+                if own not in claims or file.read() != tail:
+                    raise DiskError("the store does not list or return what was written", path=str(own))
+            own.move_to(path)
+        except DiskError:
+            if own.file_size() is None and path.file_size() is not None:    # A clone has added the same content.
+                return False
+            raise
+        for leftover in set(claims) - {own}:
+            with contextlib.suppress(DiskError):
+                leftover.unlink()
         return True
 
-    def replace(self, directory: str, name: str, temporary: str, data: bytes) -> None:
+    def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         (self._root / directory / name).write_bytes(data)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import os
 import posixpath
+import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Final
@@ -17,20 +18,23 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
-from kudu_storage.errors import CorruptionError, DiskError, MissingKey
+from kudu_storage.errors import CorruptionError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name
+from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.instance import Instance, instance_bytes
 from kudu_storage.protos import pb
-from kudu_storage.wal.archive.latest import LATEST, Latest
-from kudu_storage.wal.archive.layout import key_name, temporary_name, timeline_name
+from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
+from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
+from kudu_storage.wal.archive.origin import ORIGIN, Origin
 from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
 from kudu_storage.wal.archive.verification import require_intact
 from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
 from kudu_storage.wal.segment_writers import continues, writer_of
 
 _TAIL_BYTES: Final = 256        # the footer with its time, and the end of the last entry
+_LINE_BYTES: Final = 64
 
 Opener = Callable[[int], AbstractContextManager[Segment]]
 
@@ -41,7 +45,7 @@ class Timeline:
     def __init__(self, store: Store, tablet_id: str, number: int, key: DirectoryKey | None) -> None:
         self.number = number
         self.name = timeline_name(tablet_id, number)
-        self._tablet_id = tablet_id
+        self.tablet_id = tablet_id
         self._store = store
         self._key = key
         self._has_key = key is None
@@ -50,7 +54,27 @@ class Timeline:
         return self._store.is_dir(self.name)
 
     def has(self, sequence: int) -> bool:
-        return bool(self._store.sizes(self.name, [segment_name(sequence)]))
+        return bool(self.sizes(range(sequence, sequence + 1)))
+
+    def sizes(self, sequences: range) -> dict[int, int]:
+        """Return the sizes of those segments that it has."""
+        names = {segment_name(sequence): sequence for sequence in sequences}
+        return {names[name]: size for name, size in self._store.sizes(self.name, list(names), sequences.stop).items()}
+
+    def latest_sequence(self) -> int:
+        """Return a segment that it has reached, or 0."""
+        latest = parse_latest(self._line(LATEST))
+        return 0 if latest is None else latest.sequence
+
+    def first_unexpired(self) -> int:
+        """Return the segment below which all were deleted on purpose, or 0."""
+        found = re.match(rb"wal-([0-9]{9,18})\s", self._line(EXPIRED))
+        return 0 if found is None else int(found[1])
+
+    def _line(self, name: str) -> bytes:
+        if not self._store.sizes(self.name, [name]):
+            return b""
+        return self._store.read(posixpath.join(self.name, name), 0, _LINE_BYTES)
 
     def is_empty(self) -> bool:
         return not any(map(is_segment_name, self._store.names(self.name)))
@@ -62,8 +86,7 @@ class Timeline:
             sizes: The sizes of those segments, by their consecutive sequence numbers.
         """
         first, last = min(sizes), max(sizes)
-        names = {segment_name(sequence): sequence for sequence in range(max(first - 1, 1), last + 2)}
-        stored = {names[name]: size for name, size in self._store.sizes(self.name, list(names)).items()}
+        stored = self.sizes(range(max(first - 1, 1), last + 2))
         if last + 1 in stored:
             return None
         shared = stored.keys() & sizes.keys()
@@ -80,7 +103,7 @@ class Timeline:
         return shared
 
     def add(self, segment: Segment, note_progress: Callable[[], None]) -> bool:
-        """Copy a closed segment, unless it is there. Returns False if the timeline has another one of its number.
+        """Copy a closed segment, unless it is there. Returns False if another one has or claims its number.
 
         Raises CorruptionError (T4).
         """
@@ -89,32 +112,35 @@ class Timeline:
                 note_progress()
                 yield os.pread(segment.fd, PIECE_BYTES, offset)
 
-        require_intact(segment, self._tablet_id, note_progress)
-        self._add_key()
+        require_intact(segment, self.tablet_id, note_progress)
+        model = Permissions.of(segment.fd)
+        self._add_key(model)
         name = segment_name(segment.sequence)
         tail = os.pread(segment.fd, _TAIL_BYTES, max(segment.file_size - _TAIL_BYTES, 0))
-        is_new = self._store.add(self.name, name, temporary_name(name, tail), content)
+        if self._store.add(self.name, name, temporary_name(name, tail), content, model):
+            return True
         size = self._store.sizes(self.name, [name]).get(name)
-        is_copy = size is not None and self._is_copy(segment, size)
-        if is_new and not is_copy:
-            raise DiskError(f"the archive returns other bytes than were written to {self.name}/{name}")
-        return is_copy
+        return size is not None and self._is_copy(segment, size)
 
     def note_latest(self, segment: Segment) -> None:
         """Record that the timeline reaches a segment, so that readers notice if its end is lost (latest.py)."""
         writer = writer_of(segment.header)
         data = Latest(segment.sequence, 0 if writer is None else writer.id).to_bytes()
-        if not self._store.sizes(self.name, [LATEST]) \
-                or self._store.read(posixpath.join(self.name, LATEST), 0, len(data)) != data:
-            self._store.replace(self.name, LATEST, temporary_name(LATEST, b""), data)
+        self._store.replace(self.name, LATEST, temporary_name(LATEST, b""), data, Permissions.of(segment.fd))
 
-    def _add_key(self) -> None:
+    def note_origin(self, log_directory: str) -> None:
+        data = Origin.of(log_directory, is_encrypted=self._key is not None).to_bytes()
+        self._store.replace(self.name, ORIGIN, temporary_name(ORIGIN, data), data)
+
+    def _add_key(self, model: Permissions) -> None:
+        """Clones need not exclude each other here, because the name is a digest of the content."""
         if self._key is not None and not self._has_key:
             directory, name = posixpath.join(self.name, ARCHIVED_KEYS), key_name(self._key.wrapped)
-            self._store.prepare(directory)
-            if not self._store.sizes(directory, [name]):
-                data = instance_bytes(Instance(name[:32], "archive", self._key.wrapped))
-                self._store.add(directory, name, temporary_name(name, data), lambda: [data])
+            data = instance_bytes(Instance(name[:32], "archive", self._key.wrapped))
+            if not self._store.sizes(directory, [name]).get(name):
+                self._store.prepare(directory)
+                self._store.replace(directory, name, temporary_name(name, data), data, model)
+            self._store.prepare(directory)      # This makes the name durable.
             self._has_key = True
 
     # -- comparing -----------------------------------------------------------------------------------------------------
@@ -170,16 +196,17 @@ class Timeline:
 
 
 def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, known_number: int, sizes: dict[int, int],
-                    open_local: Opener) -> tuple[Timeline, set[int] | None]:
+                    open_local: Opener, above: int = 0) -> tuple[Timeline, set[int] | None]:
     """Return the newest timeline that a log continues and the segments that it has, or else an empty one and None.
 
     Args:
         known_number: The highest number that an earlier listing of the archive has shown, or 0.
         sizes, open_local: As for `Timeline.shared_with()`.
+        above: Timelines up to this number are left to a clone of the log.
     """
-    unused = next(timeline for number in itertools.count(known_number + 1)
+    unused = next(timeline for number in itertools.count(max(known_number, above) + 1)
                   if not (timeline := Timeline(store, tablet_id, number, key)).exists())
-    existing = [Timeline(store, tablet_id, number, key) for number in range(unused.number - 1, 0, -1)]
+    existing = [Timeline(store, tablet_id, number, key) for number in range(unused.number - 1, above, -1)]
     for timeline in existing:
         if (shared := timeline.shared_with(sizes, open_local)) is not None:
             return timeline, shared

@@ -9,8 +9,8 @@ from kudu_storage.errors import Contradiction, CorruptionError, Truncated
 from kudu_storage.wal.log_inspection import has_lost_end
 from kudu_storage.wal.reader import Segment, renamed
 
-_ADVICE: Final = ("kudu-storage wal repair --from with another copy of the log; without one, run log GC once without "
-                  "the archive, and take a new backup")
+_ADVICE: Final = ("kudu-storage wal repair --from with another copy of the log; without one, open the log without "
+                  "its archive, call reset_archive() and gc(), and take a new backup")
 
 
 def require_intact(segment: Segment, tablet_id: str, note_progress: Callable[[], None]) -> None:

@@ -1,18 +1,24 @@
 """The archive of a shared log. One process at a time copies the segments, and the page tells the others how far it is.
 
 A process keeps that turn until it fails or closes the log, because the next one has to compare the log with the store.
+Of the processes that can archive, the last to leave archives the rest. Each gives up its share of the lock ARCHIVERS
+before it looks for others, so at least one finds itself the last.
 """
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import math
 import os
+import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
+from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra, WaitTimeout
+from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.wal.archive.layout import timeline_name
-from kudu_storage.wal.archive.log_archive import LogArchive
+from kudu_storage.wal.archive.log_archive import PATIENCE_S, LogArchive
 from kudu_storage.wal.archive_options import ArchiveOptions
 from kudu_storage.wal.options import OS, LogOptions
 from kudu_storage.wal.reader import Segment
@@ -39,6 +45,10 @@ class SharedLogArchive(LogArchive):
         super().__init__(own or ArchiveOptions(shared.name, shared.name, None, shared.timeout_s), files.directory,
                          files.settings.header.tablet_id.decode("ascii", "replace"), writer,
                          is_synced=options.durability != OS)
+        self._is_last = False
+        self._seen = self.archived, -math.inf       # how far another process has come, and when that was noticed
+        if self._can_archive:
+            set_lock(files.directory.lock.fd, Lock.ARCHIVERS, fcntl.F_RDLCK)
 
     @property
     def archived(self) -> int:
@@ -57,13 +67,65 @@ class SharedLogArchive(LogArchive):
 
     def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None:
         if not self._can_archive:
-            raise InvalidArgument("the log was opened without an archive in this process", path=self._files.path,
-                                  advice="the same archive as in the other processes")
+            raise self._inability()
         super().flush(timeout_s, began, sleep)
 
+    def reset(self) -> None:
+        if not self._can_archive:
+            raise self._inability()
+        super().reset()
+
+    def _inability(self) -> InvalidArgument:
+        return InvalidArgument("the log was opened without an archive in this process", path=self._files.path,
+                               advice="the same archive as in the other processes")
+
+    def _record_location(self) -> None:
+        if self._take_turn():
+            super()._record_location()
+
+    def _has_gap(self) -> bool:
+        """Another process may have found one."""
+        return self._recorder.look_for_gap()
+
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
-        """It leaves the work to another process that has the turn."""
-        return super().catch_up(patience_s, rolls=rolls) if self._take_turn() else None
+        """It leaves the work to another process that has the turn, unless that one is leaving too."""
+        if self._is_last or (not self.place.is_shut_down and self._take_turn()):
+            return super().catch_up(patience_s, rolls=rolls and self._is_last)
+        return None
+
+    def _last_progress(self) -> float:
+        if (archived := self.archived) != self._seen[0]:
+            self._seen = archived, time.monotonic()
+        return max(super()._last_progress(), self._seen[1])
+
+    def leave(self) -> None:
+        """The last participant closes the active segment anyway, but it may be one that no longer archives."""
+        self._resign()
+        if self._is_last and self._files.participants.has_others():
+            sequence, deadline = self._progress()[0] + 1, time.monotonic() + PATIENCE_S
+            try:
+                while not self._writer.roll(sequence):
+                    if time.monotonic() >= deadline:
+                        raise WaitTimeout("another process keeps the log busy", path=self._files.path)
+            except KuduStorageError as error:
+                self._warn_of_rest(error)
+
+    def finish(self) -> None:
+        if self._is_active:
+            self._resign()
+            super().finish()
+
+    def _resign(self) -> None:
+        fd = self._directory.lock.fd
+        set_lock(fd, Lock.ARCHIVERS, fcntl.F_UNLCK)
+        if is_locked(fd, Lock.ARCHIVERS):
+            return
+        closed, age_s = self._progress()
+        if self._can_archive:
+            # If its store is shut down, it has resigned before, and another process may be at work as the last.
+            self._is_last |= not (self.place.is_shut_down and self._files.participants.has_others())
+        elif (closed > self.archived or age_s is not None) and not is_locked(fd, Lock.ARCHIVE):
+            self._warn_of_rest(self._inability())
 
     def is_due(self, now: float) -> bool:
         if self._failure is not None and self._progress()[0] <= self.archived and not self._has_turn:
@@ -77,7 +139,8 @@ class SharedLogArchive(LogArchive):
 
     def _take_turn(self) -> bool:
         with self._lock:
-            if not self._has_turn and self._can_archive and self._files.locks.try_to_keep(Lock.ARCHIVE):
+            is_able = self._can_archive and (self._is_last or not self.place.is_shut_down)
+            if not self._has_turn and is_able and self._files.locks.try_to_keep(Lock.ARCHIVE):
                 self._has_turn, self._timeline_generation = True, -1
             return self._has_turn
 
@@ -94,9 +157,9 @@ class SharedLogArchive(LogArchive):
             self._require_generation(generation)
             yield segment
 
-    def _set_archived(self, generation: int, sequence: int) -> None:
+    def _set_archived(self, generation: int, sequence: int, *, is_stored: bool = True) -> None:
         self._notice_history()
-        super()._set_archived(generation, sequence)
+        super()._set_archived(generation, sequence, is_stored=is_stored)
         if self._timeline is not None:
             self._page.store(Cell.TIMELINE, self._timeline.number)
 
@@ -108,7 +171,8 @@ class SharedLogArchive(LogArchive):
     def _note_failure(self, cause: Exception) -> None:
         if self._history != self._page.history:
             return
-        super()._note_failure(cause)
+        if self._is_last or not self.place.is_shut_down:
+            super()._note_failure(cause)
         with self._lock:
             self._has_turn = False
             self._files.locks.give_up(Lock.ARCHIVE)

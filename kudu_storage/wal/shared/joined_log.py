@@ -24,7 +24,7 @@ from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.archive_port import Archive
 from kudu_storage.wal.consumer_positions import ConsumerPositions
-from kudu_storage.wal.log import Log, checked_term, log_loss, no_space_to_truncate
+from kudu_storage.wal.log import Log, checked_term, log_loss, no_space_to_truncate, omitted_archive
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
 from kudu_storage.wal.log_recovery import Recovered
 from kudu_storage.wal.options import FSYNC
@@ -66,6 +66,8 @@ class JoinedLog(Log):
             if files.settings.archive is not None:
                 module = importlib.import_module("kudu_storage.wal.shared.archive")
                 self._archive = module.SharedLogArchive(files, opening.options, writer)
+            else:
+                self._archive = omitted_archive(files.directory)
             append_thread = AppendThread(files, writer, self._reading, self.anchors, opening.options.interval_s)
             try:
                 append_thread.start()
@@ -277,7 +279,9 @@ def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: S
             stack.callback(archive.close)
         if reading.writer.waiters is not None:
             stack.callback(reading.writer.waiters.close)
-        append_thread.leave()
+        stack.callback(append_thread.leave)
+        if archive is not None:
+            archive.leave()
 
 
 def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:

@@ -30,6 +30,7 @@ class Lock(enum.IntEnum):
     POSITIONS = 3       # Commits of consumers share it, and a truncation excludes them.
     ARCHIVE = 4         # for as long as a process is the one that archives
     PRESENCE = 5        # All participants share it.
+    ARCHIVERS = 6       # The participants that can archive share it, until they begin to leave.
 
 
 class Cell(enum.IntEnum):

@@ -23,7 +23,7 @@ _METHODS: Final = (
     "_append_many_with_room", "_commit_consumer", "_consumer_position", "_require_open", "_tail_after", "aappend_many",
     "anchor", "append_commit", "append_entries", "bytes_from", "consumers", "drop_consumer", "flush_archive", "gc",
     "gc_plan", "get", "payloads", "read", "read_batches", "reset_consumer", "segments", "set_schema", "tail",
-    "truncate_after", "_record_end")
+    "truncate_after", "_record_end", "reset_archive")
 _PROPERTIES: Final = ("anchors", "durable", "first_index", "last", "may_have_lost_tail", "term")
 
 

@@ -57,7 +57,8 @@ _FORMER_MANIFEST: Final = f"{MANIFEST_NAME}.former"
 _COPY_BYTES: Final = 1 << 20
 # What a log's owner keeps beside it, and needs again once a repaired log has taken its place.
 _OWNER_FILES: Final = tuple(f".kudu-storage.{name}" for name in (
-    "anchored", "superblock-generation", "read-times", "log-start", "lost-tail", "write-results", "former-end"))
+    "anchored", "superblock-generation", "read-times", "log-start", "lost-tail", "write-results", "former-end",
+    "archive", "archive-gap"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -119,6 +119,7 @@ class _Connection(socketserver.BaseRequestHandler):
             while data := (source := select.select([client, store], [], [])[0][0]).recv(1 << 16):
                 if source is client:
                     if request := _REQUEST.match(data):
+                        relay.before_request()
                         relay.requests_left -= request[1] in relay.methods
                     relay.bytes_left -= len(data)
                     if relay.bytes_left < 0:
@@ -138,6 +139,7 @@ class _Relay(socketserver.ThreadingTCPServer):
     def __init__(self, target_port):
         super().__init__(("127.0.0.1", 0), _Connection)
         self.target_port, self.port = target_port, self.server_address[1]
+        self.before_request = lambda: None      # A request waits for it.
         self.allow()
 
     def allow(self, requests=math.inf, methods=(b"PUT", b"POST", b"DELETE"), *, size_bytes=math.inf, is_silent=False):

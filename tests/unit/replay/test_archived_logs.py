@@ -31,7 +31,6 @@ from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.keys.rotation import rotate_key
-from kudu_storage.wal.archive.stores import DirectoryStore
 
 
 @pytest.fixture(autouse=True)
@@ -233,6 +232,7 @@ def test_segments_that_were_never_archived_are_a_gap_and_not_another_history(cap
         with Log.open("log") as log:
             log.append(payload).wait()
     with Log.open("log") as log:
+        log.reset_archive()
         assert log.gc().segments == 2
     append(b"d")
     assert "take a new backup" in caplog.text
@@ -294,19 +294,17 @@ def test_an_older_copy_does_not_replace_a_backup_with_writes_that_it_lacks(later
     assert table("orders", directory="tuesday") == [1, 2]
 
 
-def test_an_archive_that_is_unmounted_holds_the_log_until_it_is_back(monkeypatch) -> None:
+def test_an_archive_that_is_unmounted_holds_the_log_until_it_is_back() -> None:
     with Log.open("log", create=True, archive="archive") as log:
         log.append(b"a").wait()
         log.flush_archive()
         os.rename("archive", "disk")
         os.mkdir("archive")
-        with monkeypatch.context() as unmounted:
-            unmounted.setattr(DirectoryStore, "device", lambda _: -1)
-            log.append(b"b").wait()
-            with pytest.raises(DiskError, match="not mounted"):
-                log.flush_archive()
-            assert os.listdir("archive") == [] and log.stats()["archive"]["pending_bytes"]
-            os.rename("disk", "archive")
+        log.append(b"b").wait()
+        with pytest.raises(DiskError, match="not mounted"):
+            log.flush_archive()
+        assert os.listdir("archive") == [] and log.stats()["archive"]["pending_bytes"]
+        os.rename("disk", "archive")
         log.append(b"c").wait()
         log.flush_archive()
     assert [archived(sequence).parent for sequence in (1, 2, 3)] == [*Path("archive").iterdir()] * 3

@@ -14,7 +14,7 @@ import pytest
 from support.sharing import is_owner, people_schema
 from support.waiting import wait_until
 
-from kudu_storage import Log, Tablet
+from kudu_storage import Log, Tablet, rebuild
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import DiskError, InvalidArgument, LogPoisoned, NoSpace, WaitTimeout
 from kudu_storage.fs.files.key_providers import provider_of
@@ -281,7 +281,7 @@ def test_a_full_archive_keeps_no_partial_file(tmp_path, opened):
         disk.fail("write", 1, errno.ENOSPC, partial=10)
         wait_until(lambda: log.stats()["archive"]["last_success"])
         assert any(status == -errno.ENOSPC for _, _, status, *_ in disk.calls())
-    assert sorted(os.listdir(tmp_path / "archive" / ID)) == ["latest", "wal-000000001"]
+    assert sorted(os.listdir(tmp_path / "archive" / ID)) == ["latest", "origin", "wal-000000001"]
     assert segments_in(tmp_path / "archive" / ID) == segments_in(tmp_path / "log")
 
 
@@ -386,3 +386,36 @@ def test_a_forked_child_archives_its_own_log_and_exit_archives_an_open_one(tmp_p
     assert (done.returncode, done.stderr) == (0, "")
     assert sorted(map(segments_in, (tmp_path / "archive").iterdir()), key=len) == [
         segments_in(tmp_path / "child"), segments_in(tmp_path / "log")]
+
+
+WORKERS = """
+import multiprocessing, sys
+from kudu_storage import Log, Tablet, schema_of
+
+def work(number, barrier):
+    global store
+    if sys.argv[1] == "tablet":
+        store = Tablet.open("store", create=schema_of({"id": "int64 key"}), shared=True, archive="archive")
+    else:
+        store = Log.open("store", create=True, shared=barrier.parties > 1, archive="archive")
+    barrier.wait()
+    for key in range(30 * number + 1):
+        store.insert({"id": 1000 * number + key}) if sys.argv[1] == "tablet" else store.append(b"x")
+    if sys.argv[1] == "closing" and number % 2:
+        store.close()
+
+context = multiprocessing.get_context("fork")
+barrier = context.Barrier(int(sys.argv[2]))
+for number in range(barrier.parties):
+    context.Process(target=work, args=(number, barrier)).start()
+"""
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(("kind", "count"), [("log", 1), ("log", 4), ("closing", 4), ("tablet", 4)])
+def test_the_last_worker_archives_the_rest(tmp_path, kind, count):
+    done = subprocess.run([sys.executable, "-c", WORKERS, kind, str(count)], cwd=tmp_path, capture_output=True,
+                          text=True, timeout=120)
+    assert (done.returncode, done.stderr) == (0, "")
+    [timeline] = (tmp_path / "archive").iterdir()
+    assert rebuild(timeline, tmp_path / "new")[0].count == sum(30 * number + 1 for number in range(count))

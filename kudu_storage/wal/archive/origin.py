@@ -1,0 +1,49 @@
+"""The file `origin` of a timeline, which says in plain JSON whose log it holds. Release 0.5.0 wrote none."""
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kudu_storage.errors import KuduStorageError
+from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS
+from kudu_storage.fs.instance import read_instance
+from kudu_storage.fs.superblock import read_superblock
+
+ORIGIN: Final = "origin"
+
+
+class Origin(NamedTuple):
+    """A log's directory when it began to use the timeline. The last two are empty for a plain log, or if unknown."""
+
+    path: str
+    host: str
+    server_uuid: str = ""
+    table_name: str = ""
+
+    @classmethod
+    def of(cls, log_directory: str, *, is_encrypted: bool) -> Origin:
+        """The name of an encrypted table is left out."""
+        path = Path(log_directory)
+        origin, root = cls(os.path.realpath(path), os.uname().nodename), path.parent.parent
+        if path.parent.name == WALS:
+            with contextlib.suppress(KuduStorageError):     # The metadata may be in another root.
+                origin = origin._replace(server_uuid=read_instance(root / INSTANCE).uuid)
+                if not is_encrypted:
+                    origin = origin._replace(table_name=read_superblock(root / TABLET_META / path.name).table_name)
+        return origin
+
+    def to_bytes(self) -> bytes:
+        return f"{json.dumps(self._asdict())}\n".encode()
+
+
+def parse_origin(data: bytes) -> Origin | None:
+    """Return what the file says, or None if it is corrupt."""
+    try:
+        fields = json.loads(data)
+        origin = Origin(*(fields[name] for name in Origin._fields))
+    except (ValueError, KeyError, TypeError):
+        return None
+    return origin if all(isinstance(value, str) for value in origin) else None

@@ -1,0 +1,46 @@
+"""Compares an archive with what a log has recorded of it. Read-only.
+
+An archive is recognized by its segments, so it may be moved or mounted elsewhere. No directory of segments is listed.
+"""
+from __future__ import annotations
+
+from kudu_storage.errors import DiskError
+from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.stores import Store
+from kudu_storage.wal.archive.timelines import Timeline
+from kudu_storage.wal.archive_record import RESET, ArchiveRecord
+
+
+def require_recorded(store: Store, location: str, record: ArchiveRecord, first_sequence: int) -> None:
+    """Raise DiskError unless the store is the recorded archive. `first_sequence` is the log's first segment."""
+    if (parsed := parse_timeline(record.timeline)) is None:     # Nothing has been archived yet.
+        return
+    timeline = Timeline(store, *parsed, None)
+    if timeline.has(record.sequence):
+        return
+    if (latest := timeline.latest_sequence()) > record.sequence and timeline.has(latest):
+        return      # The recorded segment has expired.
+    last = f"{record.timeline}/{segment_name(record.sequence)}"
+    if location != record.location:
+        raise DiskError(f"this is not the log's archive, which is {record.location} and has {last}", path=location,
+                        advice=f"use that archive, or copy it here; to begin a new one, use {RESET}, and take a backup")
+    # It may have lost only its last segments, which the log can give it again.
+    if not timeline.sizes(range(max(first_sequence - 1, 1), record.sequence)):
+        raise DiskError(f"the archive lacks {last}, so it is not mounted, or was emptied or replaced", path=location,
+                        advice=f"mount or restore it; to begin a new one, use {RESET}, and take a backup")
+
+
+def first_missing(store: Store, record: ArchiveRecord, chosen: Timeline, first_sequence: int) -> int | None:
+    """Return the first segment after the recorded one that has left the log without reaching the archive."""
+    parsed = parse_timeline(record.timeline)
+    if parsed is None or parsed[0] != chosen.tablet_id or parsed[1] >= chosen.number:
+        return None
+    end = record.sequence + 1
+    for number in range(parsed[1], chosen.number + 1):      # An earlier release archives without recording it.
+        timeline = Timeline(store, chosen.tablet_id, number, None)
+        if end < first_sequence and (timeline.has(end) or end < timeline.first_unexpired()):
+            end = max(end, timeline.latest_sequence()) + 1
+            while end < first_sequence and timeline.has(end):
+                end += 1
+    return end if end < first_sequence else None
