@@ -86,7 +86,7 @@ HELP: Final = {
         "log_bytes": "Size of the replica's WAL on disk, in bytes.",
         "log_anchored_bytes": "Size of the closed WAL segments that log anchors keep from log GC, in bytes.",
         "log_archive_pending_bytes": "Size of the closed WAL segments that are not in the archive yet, in bytes.",
-        "log_archive_failing": "1 if the last attempt to archive the replica's WAL failed, otherwise 0.",
+        "log_archive_failing": "1 if the archive of the replica's WAL fails, was omitted or has a gap, otherwise 0.",
         "scrub_problems": "Number of the replica's files and blocks that are corrupt, missing or unreadable.",
         "scrub_overdue": "1 if the replica's scrub has not completed a pass for twice its interval, otherwise 0.",
         "scrub_read_bytes_total": "Bytes that the scrub has read since the replica was opened.",

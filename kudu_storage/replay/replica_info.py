@@ -105,7 +105,8 @@ def replica_info(files: TabletFiles, blocks: BlockManager | None, *, now: float,
     problems: list[Problem] = []
     rowsets = _read_rowsets(superblock, blocks, problems)
     uses, in_flight, log = _read_log(files.log_dir, problems)
-    facts, named = _facts(superblock, now, rowsets, uses, in_flight, log.segments)
+    archive = None if files.log_dir is None else recorded_facts(files.log_dir)
+    facts, named = _facts(superblock, now, rowsets, uses, in_flight, log.segments, archive)
     info = ReplicaInfo(superblock, now, rowsets, lay_out(r.facts for r in rowsets if r.row_count), log.segments, named,
                        facts, problems=problems)
     _plan(info, policy or Policy())

@@ -79,7 +79,9 @@ def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthRes
     if health.archive_failure:
         yield Finding(f"{name} cannot archive the WAL segments of {health.archive_failure_count} of its replicas, so "
                       f"their WALs grow: {health.archive_failure.rstrip('.')}.", [
-            Step("Make its --log_archive_dir writable again. The server catches up by itself.")], is_warning=True)
+            Step("Make its --log_archive_dir writable again. The server catches up by itself."),
+            Step("If you have removed or changed that flag on purpose, or accept a gap, run kudu-storage wal "
+                 "reset-archive on its --fs_wal_dir.")], is_warning=True)
 
 
 def _certificates(evidence: Evidence) -> Iterator[Finding]:
