@@ -19,7 +19,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.files.layout import ARCHIVE_GAP, ARCHIVE_RECORD, segment_name
 from kudu_storage.fs.files.permissions import Permissions, give_away
-from kudu_storage.fs.files.presence import exists
+from kudu_storage.fs.files.presence import exists, status_of
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.retention import ArchiveFacts
@@ -28,6 +28,7 @@ from kudu_storage.wal.segment_writers import writer_id_of
 
 RESET: Final = "log.reset_archive() or kudu-storage wal reset-archive"
 _FILE_BYTES_MAX: Final = 1 << 16
+_SECTOR_BYTES: Final = 512
 
 
 class ArchiveRecord(NamedTuple):
@@ -80,12 +81,24 @@ def recorded_facts(directory: str | os.PathLike[str]) -> ArchiveFacts | None:
 
 
 def write_record(directory: str, record: ArchiveRecord, disk: Disk) -> None:
-    """The caller syncs the directory. Raises OSError."""
-    _write(directory, ARCHIVE_RECORD, _with_checksum(json.dumps(record._asdict()).encode()), disk)
+    """Durably replace the record, if possible within its one sector, which needs no space. Raises OSError."""
+    path, data = os.path.join(directory, ARCHIVE_RECORD), _with_checksum(json.dumps(record._asdict()).encode())
+    status = status_of(path, follow_symlinks=False)
+    # A copy made of hard links shares the file.
+    if status is None or status.st_nlink > 1 or not status.st_size == len(data) == _SECTOR_BYTES \
+            or not os.access(path, os.W_OK, effective_ids=True):
+        _write(directory, ARCHIVE_RECORD, data, disk)
+        return
+    fd = disk.open(path, os.O_WRONLY | os.O_NOFOLLOW)
+    try:
+        disk.write(fd, data, 0, path)
+        disk.sync(fd, path)
+    finally:
+        disk.close(fd)
 
 
 def write_gap(directory: str, sequence: int, disk: Disk) -> None:
-    """The caller syncs the directory. Raises OSError."""
+    """Durably record the first segment of a gap. Raises OSError."""
     _write(directory, ARCHIVE_GAP, f"{segment_name(sequence)}\n".encode(), disk)
 
 
@@ -103,7 +116,7 @@ def forget_archive(directory: str, disk: Disk) -> None:
 
 
 def _with_checksum(line: bytes) -> bytes:
-    return b"%s\n%08x\n" % (line, zlib.crc32(line))
+    return (b"%s\n%08x\n" % (line, zlib.crc32(line))).ljust(_SECTOR_BYTES)
 
 
 def _read(directory: str | os.PathLike[str], name: str) -> bytes | None:
@@ -123,3 +136,4 @@ def _write(directory: str, name: str, data: bytes, disk: Disk) -> None:
     with replacing(path, disk, temporary=temporary) as fd:
         give_away(fd, Permissions.of(directory))
         disk.write(fd, data, 0, path)
+    disk.sync_dir(directory)

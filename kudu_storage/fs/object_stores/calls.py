@@ -11,10 +11,10 @@ import _thread
 import math
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
-from kudu_storage.fs.object_stores.forked import in_flight
 from kudu_storage.process import own_process
 from kudu_storage.process.unpatched import original
 
@@ -45,7 +45,7 @@ class _Call(Generic[_Result]):
 
     def _run(self) -> None:
         try:
-            with own_process.delaying_exit(), in_flight():
+            with own_process.delaying_exit():
                 self._result = self._function()
         except BaseException as error:
             self._error = error
@@ -66,10 +66,10 @@ class _Call(Generic[_Result]):
 
 
 class Calls:
-    """The calls to one store, each of which may take `limit_s`. It is thread-safe."""
+    """The calls to one store, each of which may take `limit_s` and runs within `guard()`. It is thread-safe."""
 
-    def __init__(self, limit_s: float) -> None:
-        self._limit_s = limit_s
+    def __init__(self, limit_s: float, guard: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
+        self._limit_s, self._guard = limit_s, guard
         self._hurried_at = self._silent_since = math.inf
         self.next_response_by = -math.inf
         self._given_up: set[_Call[Any]] = set()
@@ -97,14 +97,18 @@ class Calls:
 
     def run_unawaited(self, function: Callable[[], object]) -> None:
         """Begin a call that is given up at once. The function itself must keep from overtaking others."""
-        call = _Call(function, self._limit_s)
+        call = _Call(partial(self._guarded, function), self._limit_s)
         call.start()
         self._given_up.add(call)
+
+    def _guarded(self, function: Callable[[], _Result]) -> _Result:
+        with self._guard():
+            return function()
 
     def _noting_silence(self, function: Callable[[], _Result]) -> _Result:
         began = time.monotonic()
         try:
-            result = function()
+            result = self._guarded(function)
         except Exception:
             now = time.monotonic()
             self._silent_since = min(self._silent_since, now) if now - began > GRACE_S else math.inf

@@ -1,61 +1,117 @@
-"""Keeps a forked child from waiting for its parent's requests, whose threads it does not have.
+"""Keeps a forked child from waiting for its parent's requests to S3.
 
-F1  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
-F2  A child that was forked during a request does not shut down pyarrow's S3 library, which would wait for that request.
-    The library's C++ destructors must not run without that, so the child ends as soon as Python has.
+Each request shares a lock of pyarrow's, which creating a file system and shutting down need alone. In a child that was
+forked during a request, no thread ever releases it.
+
+F1  A fork waits briefly for the requests in flight, and none begins meanwhile.
+F2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
+F3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
+F4  Such a child does not shut pyarrow's S3 down. The C++ destructors must not run then, so it ends when Python has.
 """
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
 import functools
+import importlib
 import os
 import sys
+import time
 import weakref
 from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
+from kudu_storage.process.unpatched import original
 
-_requests: dict[object, int] = {}       # with the id of their process
-_file_systems: weakref.WeakKeyDictionary[object, object] = weakref.WeakKeyDictionary()
+_FORK_PATIENCE_S: Final = 2.0       # from the beginning of a request, so that a silent store delays few forks
+_POLL_S: Final = 0.002
+
+
+@dataclass(eq=False)
+class FileSystems:
+    """Those of one address. `spare_pid` is the process that has used the spare, or 0."""
+
+    url: str = field(repr=False)
+    root_key: str
+    used: Any
+    spare: Any
+    spare_pid: int = 0
+
+
+_requests: dict[object, tuple[int, float]] = {}     # the process of each, and when it began
+_forking: set[int] = set()                          # threads
+_open: weakref.WeakKeyDictionary[object, FileSystems] = weakref.WeakKeyDictionary()
+_inherited: set[FileSystems] = set()
 
 
 @contextlib.contextmanager
 def in_flight() -> Iterator[None]:
-    _requests[request := object()] = os.getpid()
+    request = object()
     try:
+        while request not in _requests:
+            while _forking:
+                original(time, "sleep")(_POLL_S)
+            _requests[request] = os.getpid(), time.monotonic()
+            if _forking:
+                del _requests[request]
         yield
     finally:
-        del _requests[request]
+        _requests.pop(request, None)
 
 
-def keep_in_children(owner: object, files: object) -> None:
-    """Apply F1 to a file system for as long as its owner lives."""
-    _file_systems[owner] = files
+def keep_for_children(owner: object, file_systems: FileSystems) -> None:
+    """Apply F2 and F3 for as long as the owner lives."""
+    _open[owner] = file_systems
+
+
+def spare_for(url: str) -> FileSystems | None:
+    """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare (F3)."""
+    _watch_forks()
+    notice_fork()
+    if not _is_stuck():
+        return None
+    for one in _inherited:
+        if one.url == url and one.spare_pid in (0, os.getpid()):
+            one.spare_pid = os.getpid()
+            return one
+    raise OSError("this process was forked during a request to S3, so pyarrow cannot connect in it; restart it")
+
+
+def _is_stuck() -> bool:
+    return any(pid != os.getpid() for pid, _ in list(_requests.values()))
 
 
 @functools.cache
-def watch_forks() -> None:
-    """Call it after importing pyarrow.fs, so that a fork without Python's hooks is noticed before pyarrow's exit."""
-    import ctypes  # noqa: F401  # A child could not import it while a thread of its parent was doing so.
+def _watch_forks() -> None:
+    importlib.import_module("ctypes")
+    atexit.register(notice_fork)        # for a fork without Python's hooks; it runs before pyarrow's function
+    os.register_at_fork(before=_before_fork, after_in_parent=lambda: _forking.discard(_thread.get_ident()))
 
-    atexit.register(notice_fork)
+
+def _before_fork() -> None:
+    _forking.add(_thread.get_ident())
+    while any(pid == os.getpid() and time.monotonic() < began + _FORK_PATIENCE_S
+              for pid, began in list(_requests.values())):
+        original(time, "sleep")(_POLL_S)
 
 
 def _abandon_parent() -> None:
-    if (ctypes := sys.modules.get("ctypes")) is None:
-        return
-    for files in list(_file_systems.values()):
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(files))
-    shut_down = getattr(sys.modules.get("pyarrow.fs"), "ensure_s3_finalized", None)
-    if shut_down is not None and set(_requests.values()) - {os.getpid()}:
-        atexit.unregister(shut_down)
+    _forking.clear()
+    for one in set(_open.values()) - _inherited:
+        ctypes = sys.modules["ctypes"]
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # F2, also when the interpreter ends
+        _inherited.add(one)
+    if _is_stuck():
+        atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
         atexit.register(_skip_destructors)
         _skip_destructors()     # in case the `atexit` functions are running already
 
 
 def _skip_destructors() -> None:
-    """The function that was registered last runs first, and gets the exit status."""
+    """F4. The function that was registered last runs first, and gets the exit status."""
     libc = sys.modules["ctypes"].CDLL(None)
     libc.on_exit(libc._exit, None)
 

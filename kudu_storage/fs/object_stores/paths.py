@@ -14,7 +14,7 @@ import os
 import posixpath
 import re
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Literal, NamedTuple, TypeAlias, TypeVar
@@ -23,7 +23,7 @@ from urllib.parse import parse_qs, quote, unquote
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.object_stores.calls import Calls
-from kudu_storage.fs.object_stores.forked import keep_in_children, watch_forks
+from kudu_storage.fs.object_stores.forked import FileSystems, in_flight, keep_for_children, spare_for
 from kudu_storage.process.extras import import_pyarrow
 
 SCHEMES: Final = {"s3": "s3", "s3a": "s3", "gs": "gs", "hdfs": "hdfs"}      # with pyarrow's name for each
@@ -79,25 +79,33 @@ class StoreAddress:
 
     def open(self) -> RemotePath:
         """Return the directory that the address names, which need not exist. Raises DiskError or MissingExtra."""
-        file_systems, calls = self.import_file_systems(), Calls(_CALL_S_MAX)
-        watch_forks()
-
-        def connect() -> tuple[Any, str]:
-            files, key = file_systems.FileSystem.from_uri(self.url)
-            if files.type_name == "s3" and _S3_ADDRESS_OPTIONS.isdisjoint(parse_qs(self.url.partition("?")[2])):
-                _, (settings,) = files.__reduce__()     # the arguments of its constructor
-                if "allow_delayed_open" in settings:    # A small file then takes one request instead of three.
-                    settings["allow_delayed_open"] = True
-                files = file_systems.S3FileSystem(**{
-                    **settings, "request_timeout": _S3_SILENCE_S,
-                    "retry_strategy": file_systems.AwsDefaultS3RetryStrategy(_S3_RETRIES)})
-            return files, key
-
+        module, calls = self.import_file_systems(), Calls(_CALL_S_MAX, in_flight if self.is_s3 else nullcontext)
         with self.translating_errors("open the store", None):
-            files, key = calls.run(connect)
+            if not self.is_s3:
+                files, key = calls.run(lambda: module.FileSystem.from_uri(self.url))
+            elif (inherited := spare_for(self.url)) is not None:
+                files, key = inherited.spare, inherited.root_key
+            else:
+                files, key = calls.run(lambda: self._connect_to_s3(module, calls))
         root_key = key.rstrip("/") or "/"
-        keep_in_children(calls, files)
         return RemotePath(root_key, _Store(self, root_key, files, calls))
+
+    @property
+    def is_s3(self) -> bool:
+        return self.prefix == "s3://"
+
+    def _connect_to_s3(self, module: Any, calls: Calls) -> tuple[Any, str]:
+        files, key = module.FileSystem.from_uri(self.url)
+        if _S3_ADDRESS_OPTIONS.isdisjoint(parse_qs(self.url.partition("?")[2])):
+            _, (settings,) = files.__reduce__()     # the arguments of its constructor
+            settings.update(request_timeout=_S3_SILENCE_S, retry_strategy=module.AwsDefaultS3RetryStrategy(_S3_RETRIES))
+            if "allow_delayed_open" in settings:    # A small file then takes one request instead of three.
+                settings["allow_delayed_open"] = True
+            files, spare = module.S3FileSystem(**settings), module.S3FileSystem(**settings)
+        else:
+            spare, _ = module.FileSystem.from_uri(self.url)
+        keep_for_children(calls, FileSystems(self.url, key, files, spare))
+        return files, key
 
     @contextmanager
     def translating_errors(self, action: str, path: str | None) -> Iterator[None]:
@@ -168,11 +176,7 @@ class RemotePath:
             return self._store.calls.run(function, limit_s)
 
     def _look_up(self, function: Callable[[], _Result]) -> _Result:
-        return self._call("look up the path", function, _S3_LOOKUP_S_MAX if self._is_in_s3 else None)
-
-    @property
-    def _is_in_s3(self) -> bool:
-        return self._store.address.prefix == "s3://"
+        return self._call("look up the path", function, _S3_LOOKUP_S_MAX if self._store.address.is_s3 else None)
 
     def file_size(self) -> int | None:
         """Return None if there is no such file. Unlike stat(), it makes no second request to look for a directory."""
@@ -182,7 +186,7 @@ class RemotePath:
             except FileNotFoundError:
                 return None
 
-        if self._is_in_s3:
+        if self._store.address.is_s3:
             try:
                 return self._look_up(size)
             except DiskError:       # M3

@@ -57,9 +57,8 @@ class Recorder:
         if (stored := read_record(self._path)) != record:
             try:
                 write_record(self._path, record, self._disk)
-                self._disk.sync_dir(self._path)
             except OSError as error:
-                # The recovery of a shared log removes temporary files at any time.
+                # The recovery of a shared log removes temporary files at any time, and a reset the record.
                 if not is_shortage(error) and error.errno != errno.ENOENT:
                     raise
                 self._unwritten = stored, record
@@ -75,7 +74,6 @@ class Recorder:
         """Record a gap after `record`, unless another process has reset that meanwhile."""
         if self.read() == record:
             write_gap(self._path, sequence, self._disk)
-            self._disk.sync_dir(self._path)
             self.look_for_gap()
 
     def look_for_gap(self) -> bool:
