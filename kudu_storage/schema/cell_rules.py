@@ -75,7 +75,7 @@ def refusal(column: ColumnSchema, value: Any, reason: Exception, row: int | None
     place = "cannot hold this value" if row is None else f"row {row}"
     try:
         shown = repr(value)
-    except (ValueError, RecursionError):        # too many digits or levels
+    except (*MISFITS, RecursionError):      # It has too many digits or levels, or is a distant date of pyarrow.
         shown = f"the {type(value).__name__}"
     return kind(f"column {column.name!r} ({column.type.name}) {place}: {shown[:160]}{'...' * (len(shown) > 160)} "
                 f"{'is NaN: None stands for NULL' if is_nan(value) else reason}")

@@ -120,7 +120,8 @@ class Converter:
         match self._family(kind):
             case "real":
                 is_doubtful = self._compute.match_substring_regex(values.cast("string"), _MORE_THAN_15_DIGITS) \
-                    if column.type.is_decimal else self._compute.greater(self._compute.abs(values), _EXACT_INTEGER_MAX)
+                    if column.type.is_decimal else \
+                    self._compute.greater(self._compute.abs(values.cast("double")), _EXACT_INTEGER_MAX)
                 self._refuse(is_doubtful, values, column, _ROUNDS)      # C2
                 layout = {4: "f", 8: "g"}[width]
             case "decimal":

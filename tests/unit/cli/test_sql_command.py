@@ -181,7 +181,8 @@ def test_a_script_fails_if_it_ends_by_creating_what_is_lost_with_the_process(sou
 def test_the_option_that_an_error_names_reads_text_that_is_not_utf_8(duckdb, tmp_path):
     with Tablet.open(tmp_path, create=schema(), table_name="people") as tablet:
         session = tablet.new_session()
-        session.apply(tablet.new_insert({"id": 1, "name": "Malm\udcf6"}))
+        with pytest.warns(UserWarning, match="not UTF-8"):
+            session.apply(tablet.new_insert({"id": 1, "name": "Malm\udcf6"}))
         session.flush()
     query = r"select name from people where name >= 'Malm\xF0'"
     assert "--strings-as-binary" in refusal("sql", str(tmp_path), "from people")

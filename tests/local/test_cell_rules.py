@@ -1,0 +1,230 @@
+"""The rules for cells where tables differ, and the rows that Kudu or an earlier release has stored against them."""
+from __future__ import annotations
+
+import asyncio
+import datetime
+import json
+import pickle
+import uuid
+from decimal import Decimal
+from itertools import count
+
+import pyarrow
+import pytest
+from support.commands import run_ours
+from support.tablet.stored_cells import as_scanned
+
+import kudu_storage.client as kudu
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_storage import Tablet, schema_of
+from kudu_storage.changes import Upserted
+from kudu_storage.client import aio
+from kudu_storage.errors import InvalidArgument, RowNotFound
+from kudu_storage.row_files import open_rows
+
+pytestmark = [pytest.mark.simulated_servers, pytest.mark.filterwarnings("error:column '")]
+NUMBERS = count()
+ID = uuid.UUID("9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d")
+NOON = datetime.datetime(2026, 3, 14, 12)
+OLD_TYPES = {"name": "string key", "day": "date key", "at": "timestamp key", "note": "string", "ends": "timestamp"}
+OLD_ROW = {"name": "caf\udce9", "day": 2**31 - 1, "at": -2**62, "note": "\udcff", "ends": 2**62}
+OLD_KEY = {name: OLD_ROW[name] for name in ("name", "day", "at")}
+
+
+@pytest.fixture(scope="module")
+def client():
+    with LocalCluster(1) as cluster, cluster.connect() as connected:
+        yield connected
+
+
+def on_cluster(client, columns):
+    return create_table(client, f"t{next(NUMBERS)}", columns, replicas=1)
+
+
+@pytest.fixture(params=["embedded", *(pytest.param(it, marks=pytest.mark.slow) for it in ("guest", "cluster"))])
+def new_table(request, tmp_path):
+    def create(columns):
+        if request.param == "cluster":
+            return on_cluster(request.getfixturevalue("client"), columns)
+        path, is_shared = tmp_path / str(next(NUMBERS)), request.param == "guest"
+        for _ in range(1 + is_shared):
+            tablet = Tablet.open(path, create=schema_of(columns), durability="os", shared=is_shared, table_name="t")
+            request.addfinalizer(tablet.close)
+        return tablet
+
+    return create
+
+
+def with_old_row(table):
+    table.insert_arrow(as_scanned(table.schema, **{name: [cell] for name, cell in OLD_ROW.items()}), on_error="raise")
+    return table
+
+
+def sql(table, text, **options):
+    return getattr(table, "client", table).sql(text.format(table.name), writable=True, **options)
+
+
+@pytest.mark.parametrize(("kind", "given", "stored"), [
+    ("string", ID, str(ID)), ("binary", ID, ID.bytes), ("varchar(1)", "é".encode(), "é"),
+    ("timestamp", NOON, NOON.replace(tzinfo=datetime.UTC))])
+def test_a_value_finds_the_row_that_it_has_written(new_table, kind, given, stored):
+    table = new_table({"k": f"{kind} key", "v": kind})
+    table.insert((given, given))
+    assert table.get(given) == (stored, stored)
+    assert table.scan((table["k"] == given) & table["v"].in_list([given])).add_lower_bound([given]).count() == 1
+    table.delete(given, expect={"v": given})
+    assert table.count() == 0
+
+
+def test_equal_json_values_are_equal_cells(new_table):
+    table, document = new_table({"k": "string key", "v": "string"}), {"b": [1.5, None], "a": "é"}
+    table.insert(("a", document))
+    assert json.loads(table.get("a")["v"]) == document
+    table.update(("a", []), expect={"v": dict(reversed(document.items()))})
+    for row in (("a", {1: 2}), ("a", [(1, 2)]), ("a", [float("nan")]), ("a", [ID]), ("a", ["\udce9"]), (["a"], None)):
+        with pytest.raises(InvalidArgument):
+            table.upsert(row)
+    with pytest.raises(InvalidArgument, match="in_list"):
+        table.scan(table["v"] == ["a", "b"])
+    assert table.to_dicts() == [{"k": "a", "v": "[]"}]
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_frames_and_sql_store_uuids_as_rows_do(new_table):
+    pandas, polars, _ = map(pytest.importorskip, ("pandas", "polars", "duckdb"))
+    table, cells = new_table({"k": "string key", "v": "binary"}), {"k": [ID], "v": [ID]}
+    frames = [pandas.DataFrame(cells), pandas.DataFrame(cells).astype("category"),
+              pandas.DataFrame(cells).set_index("k"), polars.DataFrame(cells)]
+    for frame in frames:
+        table.insert_arrow(frame, on_error="raise")
+        table.delete(str(ID), expect={"v": ID.bytes})
+    assert frames[0].to_dict("list") == cells
+    for as_binary in (False, True):
+        sql(table, "UPSERT INTO {} VALUES ($1, $1), ('text', $2), ('null', NULL::UUID)", params=[ID, str(ID)],
+            strings_as_binary=as_binary)
+        assert dict(table.scanner().read_all_tuples()) == {str(ID): ID.bytes, "text": str(ID).encode(), "null": None}
+    sql(table, "UPDATE {} SET v = ?", params=[ID])
+    assert table.scan(table["v"] == ID).count() == 3
+
+
+@pytest.mark.frames
+def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
+    table = new_table({"k": "timestamp key"})
+    table.insert_arrow(pytest.importorskip("pandas").DataFrame({"k": [NOON.date(), NOON]}), on_error="raise")
+    assert table.contains(NOON) and table.contains(NOON.date())
+
+
+@pytest.mark.parametrize(("name", "text", "options"), [
+    ("a.csv", "k\n9999-12-31T23:59:59-05:00\n", {}), ("a.csv", "k\n0001-01-01 00:00\n", {"zone": "Asia/Tokyo"}),
+    ("a.jsonl", '{"k": 1773446400000}\n', {"epoch": "s"})])
+def test_a_file_stores_no_time_outside_the_calendar(tmp_path, name, text, options):
+    (tmp_path / name).write_text(text)
+    with pytest.raises(InvalidArgument, match="out of range"), \
+            open_rows(tmp_path / name, schema_of({"k": "timestamp key"}), **options) as rows:
+        list(rows.blocks())
+
+
+def test_a_default_follows_the_rules_of_a_write():
+    def default_of(kind, value):
+        builder = kudu.schema_builder()
+        builder.add_column("k", "int8", nullable=False, primary_key=True)
+        builder.add_column("v", kind, default=value)
+        return builder.build().columns[1].write_default
+
+    assert (default_of("binary", ID), default_of("string", {})) == (ID.bytes, b"{}")
+    for kind, value in (("unixtime_micros", 2**62), ("string", b"\xff"), ("int8", 1.5)):
+        with pytest.raises(InvalidArgument):
+            default_of(kind, value)
+
+
+# -- kudu-python's conversions -----------------------------------------------------------------------------------------
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "given", "stored"), [
+    ("int8", 3.9, 3), ("varchar(2)", "abc", "ab"), ("date", NOON, NOON.date()), ("bool", 2, True),
+    ("double", 2**53 + 1, 2**53), ("double", Decimal(1) / 3, 1 / 3), ("string", b"\xff", "\udcff")])
+def test_the_client_warns_of_a_changed_cell_or_refuses_it_on_request(client, kind, given, stored):
+    table = on_cluster(client, {"k": "int8 key", "v": kind})
+    with pytest.warns(UserWarning, match="column 'v'") as caught, table.new_session() as session:
+        session.apply(table.new_insert((1, given)))
+    assert [warning.filename for warning in caught] == [__file__]
+
+    async def insert():
+        async with aio.connect(client.master_addrs, strict_values=True) as connected:
+            await (await connected.table(table.name)).insert((2, given))
+
+    with kudu.connect(client.master_addrs, strict_values=True) as strict:
+        again = pickle.loads(pickle.dumps(strict.table(table.name)))
+    with again.client:
+        for write in (lambda: again.insert((2, given)), lambda: asyncio.run(insert()),
+                      lambda: again.new_session("sync").apply(again.new_insert((2, given)))):
+            with pytest.raises(InvalidArgument, match="column 'v'"):
+                write()
+    assert table.scanner().read_all_tuples() == [(1, stored)]
+
+
+@pytest.mark.parametrize(("kind", "given"), [("int8", 3.9), ("varchar(2)", "abc"), ("date", NOON)])
+def test_the_bound_of_a_partition_is_never_truncated(kind, given):
+    for add in (kudu.Partitioning.add_range_partition, kudu.Partitioning.add_range_partition_split):
+        partitioning = kudu.Partitioning().set_range_partition_columns("k")
+        add(partitioning, [given])
+        with pytest.raises(InvalidArgument, match="cannot hold"):
+            partitioning.partitions(schema_of({"k": f"{kind} key"}))
+
+
+# -- stored cells that a write would refuse ----------------------------------------------------------------------------
+def test_an_old_row_is_read_repaired_and_deleted(new_table):
+    table = with_old_row(new_table(OLD_TYPES))
+    assert table.to_dicts() == [table.get(OLD_KEY).as_dict()] == [OLD_ROW]
+    with table.changes(follow=False) as stream:
+        assert [event.rows.to_dicts() for event in stream if isinstance(event, Upserted)] == [[OLD_ROW]]
+    with table.atomic_batch() as batch:
+        batch.update({**OLD_KEY, "note": "ÿ"}, expect=OLD_ROW)
+    assert table.update_where(table["ends"] > datetime.datetime.max, {"ends": None}) == 1
+    table.delete(OLD_KEY, expect={"note": "ÿ", "ends": None})
+    with pytest.raises(RowNotFound) as raised:
+        table.delete(OLD_KEY)
+    assert raised.value.key == OLD_KEY
+    assert with_old_row(table).delete_where(table["name"] == b"caf\xe9") == 1
+    assert table.count() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_an_old_row_passes_through_frames_and_sql(new_table):
+    pytest.importorskip("pandas"), pytest.importorskip("duckdb")
+    table, copy = with_old_row(new_table(OLD_TYPES)), new_table({"day": "date key", "ends": "timestamp"})
+    times = table.scan(columns=["day", "ends"]).to_arrow()
+    copy.insert_arrow(times, on_error="raise")
+    with pytest.warns(UserWarning, match="outside the years"):
+        copy.upsert_arrow(pyarrow.table(times), on_error="raise")
+    assert copy.to_dicts() == times.to_dicts() and len(copy.scanner().to_pandas()) == 1
+    for check_first in (False, True):
+        sql(table, "UPDATE {} SET note = note || name", strings_as_binary=True, check_first=check_first)
+    assert table.get(OLD_KEY)["note"] == OLD_ROW["note"] + 2 * OLD_ROW["name"]
+    assert sql(table, "DELETE FROM {}", strings_as_binary=True).fetchall() == [(1,)] and table.count() == 0
+
+
+@pytest.mark.slow
+def test_an_old_row_is_copied_exported_and_restored(client, tmp_path):
+    name, masters = with_old_row(on_cluster(client, OLD_TYPES)).name, client.master_addrs[0]
+    imported, path = on_cluster(client, OLD_TYPES).name, tmp_path / "rows.parquet"
+    for verb, *arguments in (("copy", name, masters, "--dst_table=copied"),
+                             ("export", name, f"--out={path}", "--strings-as-binary"), ("import", imported, str(path)),
+                             ("backup", name, str(tmp_path / "b")),
+                             ("restore", name, str(tmp_path / "b"), "--table_suffix=_restored")):
+        ended = run_ours("table", verb, masters, *arguments)
+        assert ended.returncode == 0, ended
+    assert [client.table(other).to_dicts() for other in ("copied", imported, f"{name}_restored")] == [[OLD_ROW]] * 3
+
+
+@pytest.mark.slow
+def test_an_old_row_is_replayed(tmp_path):
+    with Tablet.create(tmp_path / "t", schema_of(OLD_TYPES)) as tablet:
+        with_old_row(tablet).backup(tmp_path / "backup")
+    ended = run_ours("replay", str(tmp_path / "backup"), "--rebuild", str(tmp_path / "rebuilt"))
+    assert ended.returncode == 0, ended
+    with Tablet.open(tmp_path / "rebuilt") as tablet, tablet.transaction() as transaction:
+        transaction.update({**OLD_KEY, "note": None})
+        assert transaction.scan().to_dicts() == [{**OLD_ROW, "note": None}]
