@@ -1,6 +1,7 @@
 """The metadata of an open table, shared by the synchronous and the asyncio client."""
 from __future__ import annotations
 
+import contextlib
 import datetime
 from collections.abc import Iterable, Mapping
 from functools import cached_property
@@ -37,7 +38,8 @@ class Column(predicates.Column):
 
     def _cell(self, value: Any) -> bytes:
         if isinstance(value, str) and self.spec.type.name == "BINARY":
-            value = value.encode()
+            with contextlib.suppress(UnicodeEncodeError):
+                value = value.encode()
         return cell_of(self.spec, cell_value(self.spec, value, Leniency.SAME_VALUE))
 
     def __repr__(self) -> str:

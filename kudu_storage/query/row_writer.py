@@ -121,7 +121,7 @@ class RowWriter:
         else:
             columns = matched_columns(parsed, query, self._schema(target), reader.schema.names)
             schema, batches = rows_of_query(reader, columns, query.key_count, converter)
-        # With strings_as_binary, text is copied whatever its bytes are (arrow_rows.A5). Otherwise it is UTF-8 by now.
+        # With strings_as_binary, text is copied whatever its bytes are (rows/arrow_rows.A5).
         for place, field in enumerate(schema):
             if field.name in converter.text_names and "binary" in str(field.type):
                 schema = schema.set(place, field.with_metadata({STORED_TYPE: "STRING"}))

@@ -8,6 +8,7 @@ import datetime
 import re
 import sys
 from collections.abc import Iterable
+from functools import cache
 from typing import Any, Final
 from uuid import UUID
 
@@ -17,6 +18,8 @@ from kudu_storage.schema.plain_values import is_nan
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
+_TIMES: Final = ("DATE", "UNIXTIME_MICROS")
+_MISSING: Final = ("NoneType", "NaTType", "NAType", "float")
 _NAMELESS_INDEX: Final = re.compile(r"__index_level_\d+__")
 
 
@@ -58,7 +61,7 @@ def source_of(data: Any, schema: Schema) -> Any:
     a number. Raises InvalidArgument for an index whose name is not a column.
     """
     if not _is_pandas(data):
-        return _with_polars_objects_converted(data, schema) if type(data).__module__.startswith("polars.") else data
+        return _with_polars_objects_converted(data, schema) if type(data).__module__[:7] == "polars." else data
     data = with_named_index(data, schema.names)
     if type(data.index).__name__ != "RangeIndex":
         for name in data.index.names:
@@ -83,34 +86,46 @@ def _with_polars_objects_converted(frame: Any, schema: Schema) -> Any:
 
 def _with_pandas_objects_converted(frame: Any, schema: Schema) -> Any:
     """Convert the columns of Python objects that pyarrow would change or refuse."""
-    pandas = sys.modules["pandas"]
-    if not frame.columns.is_unique:
-        return frame        # Its export fails.
-    if frame.index.dtype == object and (indexed := [
-            name for name in frame.index.names if name in schema.names and name not in frame.columns]):
+    columns = {one.name: one for one in schema.columns if not one.type.width_bytes or one.type.name in _TIMES}
+    if not columns:
+        return frame
+    if frame.index.dtype.kind == "O" and (indexed := [
+            name for name in frame.index.names if name in columns and name not in frame.columns]):
         frame = frame.reset_index(indexed)
-    for name, dtype in zip(frame.columns.tolist(), frame.dtypes.tolist(), strict=True):
-        if getattr(dtype, "categories", None) is not None:
+    for place, dtype in enumerate(frame.dtypes.values):
+        if type(dtype).__name__ == "CategoricalDtype":
             dtype = dtype.categories.dtype
-        if dtype.type is not sys.modules["numpy"].object_ or (position := schema.find(name)) is None:
+        if dtype.type is not sys.modules["numpy"].object_ or (column := columns.get(frame.columns[place])) is None:
             continue
-        column, values = schema.columns[position], frame[name]
-        if _needs_rules(column, values):
-            given = [None if is_nan(value) else value for value in values.tolist()]
+        if frame.columns.is_unique and _needs_rules(column, values := frame[column.name]):
+            found = _converted(column, [None if is_nan(value) else value for value in values.tolist()])
             frame = frame.copy(deep=False)
-            frame[name] = pandas.Series(_converted(column, given), index=frame.index, dtype=object)
+            frame[column.name] = type(values)(found, index=frame.index, dtype=object)
     return frame
 
 
 def _needs_rules(column: ColumnSchema, values: Any) -> bool:
     """pyarrow makes structs of dicts, drops nanoseconds, and drops the times of day that follow a date."""
-    if not column.type.is_binary and column.type.name not in ("DATE", "UNIXTIME_MICROS"):
+    is_categorical = hasattr(values.dtype, "categories")
+    objects = (values.dtype.categories if is_categorical else values).values
+    if not len(objects) or type(objects[0]) in (str, bytes):
         return False
-    kinds = set(map(type, values.to_numpy()))
-    if column.type.is_binary:
-        return any(issubclass(kind, dict | list | UUID) for kind in kinds)
-    names = {kind.__name__ for kind in kinds} - {"NoneType", "NaTType", "NAType", "float"}
-    return len(names) > 1 or "Timestamp" in names
+    kinds = {kind for kind in set(map(type, objects)) if kind.__name__ not in _MISSING}
+    if not column.type.is_binary:
+        return len(kinds) > 1 or sys.modules["pandas"].Timestamp in kinds
+    if kinds == {UUID} and not is_categorical and _pyarrow_infers_uuids():
+        return False
+    return any(issubclass(kind, dict | list | UUID) for kind in kinds)
+
+
+@cache
+def _pyarrow_infers_uuids() -> bool:
+    import pyarrow
+
+    try:
+        return "arrow.uuid" in str(pyarrow.array([UUID(int=0)]).type)
+    except (ValueError, TypeError):
+        return False
 
 
 def _converted(column: ColumnSchema, values: list[Any]) -> list[Any]:

@@ -21,7 +21,7 @@ from kudu_storage import Tablet, schema_of
 from kudu_storage.changes import Upserted
 from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument, RowNotFound
-from kudu_storage.row_files import open_rows
+from kudu_storage.row_files import ReadOptions, open_rows
 
 pytestmark = [pytest.mark.simulated_servers, pytest.mark.filterwarnings("error:column '")]
 NUMBERS = count()
@@ -110,10 +110,23 @@ def test_frames_and_sql_store_uuids_as_rows_do(new_table):
 
 
 @pytest.mark.frames
+@pytest.mark.slow
 def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
     table = new_table({"k": "timestamp key"})
     table.insert_arrow(pytest.importorskip("pandas").DataFrame({"k": [NOON.date(), NOON]}), on_error="raise")
     assert table.contains(NOON) and table.contains(NOON.date())
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_sql_says_when_it_takes_a_naive_time_in_a_zone_that_its_connection_has_not_chosen(tmp_path, caplog):
+    pytest.importorskip("duckdb")
+    with Tablet.create(tmp_path, schema_of({"k": "timestamp key", "n": "int8"}), table_name="t") as table:
+        sql(table, "SET TimeZone = 'Asia/Seoul'; UPSERT INTO t VALUES (?, 1::FLOAT)", params=[NOON])
+        assert "TimeZone" not in caplog.text and table.get(NOON.replace(hour=3))["n"] == 1
+        for _ in range(2):
+            sql(table, "SET GLOBAL TimeZone = 'Asia/Seoul'; UPSERT INTO t VALUES (?, 2)", params=[NOON])
+        assert caplog.text.count("TimeZone Asia/Seoul") == 1 and table.count() == 1
 
 
 @pytest.mark.parametrize(("name", "text", "options"), [
@@ -122,7 +135,7 @@ def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
 def test_a_file_stores_no_time_outside_the_calendar(tmp_path, name, text, options):
     (tmp_path / name).write_text(text)
     with pytest.raises(InvalidArgument, match="out of range"), \
-            open_rows(tmp_path / name, schema_of({"k": "timestamp key"}), **options) as rows:
+            open_rows(tmp_path / name, schema_of({"k": "timestamp key"}), options=ReadOptions(**options)) as rows:
         list(rows.blocks())
 
 
@@ -212,11 +225,11 @@ def test_an_old_row_is_copied_exported_and_restored(client, tmp_path):
     imported, path = on_cluster(client, OLD_TYPES).name, tmp_path / "rows.parquet"
     for verb, *arguments in (("copy", name, masters, "--dst_table=copied"),
                              ("export", name, f"--out={path}", "--strings-as-binary"), ("import", imported, str(path)),
-                             ("backup", name, str(tmp_path / "b")),
-                             ("restore", name, str(tmp_path / "b"), "--table_suffix=_restored")):
+                             ("backup", name, str(tmp_path / "b"))):
         ended = run_ours("table", verb, masters, *arguments)
         assert ended.returncode == 0, ended
-    assert [client.table(other).to_dicts() for other in ("copied", imported, f"{name}_restored")] == [[OLD_ROW]] * 3
+    assert run_ours("table", "restore", str(tmp_path / "b"), masters, "--new_table_name=restored").returncode == 0
+    assert [client.table(other).to_dicts() for other in ("copied", imported, "restored")] == [[OLD_ROW]] * 3
 
 
 @pytest.mark.slow

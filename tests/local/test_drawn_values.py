@@ -7,12 +7,12 @@ import inspect
 import operator
 import random
 from collections import Counter
-from itertools import count
+from itertools import count, product
 
 import pyarrow
 import pytest
 from pyarrow import parquet
-from support.effort import tries
+from support.effort import EFFORT, tries
 
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
@@ -71,7 +71,7 @@ class Trial:
     async def check(self):
         rows = await done(self.table.scanner().read_all_tuples())
         assert self.meanings(rows) == self.rows
-        if self.rows == self.meanings(self.first):
+        if all(row in self.first for row in rows):
             return
         assert await done(self.table.get_many([row[0] for row in rows])) == rows
         for frame in (await done(self.table.to_arrow()), await done(self.table.scanner().to_polars()),
@@ -207,9 +207,10 @@ async def opened(stack, request, place, is_async, schema, directory):
     return table, table.sql
 
 
-@pytest.mark.parametrize("kind", NEIGHBOURS)
-@pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "asyncio"])
-@pytest.mark.parametrize("place", ["embedded", "guest", "cluster"])
+# At the usual effort, each type meets two of the six tables.
+@pytest.mark.parametrize(("place", "is_async", "kind"), [
+    (*table, kind) for number, table in enumerate(product(["embedded", "guest", "cluster"], [False, True]))
+    for kind in (NEIGHBOURS if EFFORT > 1 else list(NEIGHBOURS)[number % 3::3])])
 def test_a_value_is_refused_or_keeps_its_meaning(request, tmp_path, place, is_async, kind):
     schema = schema_of({"k": f"{'int8' if kind in ('bool', 'float', 'double') else kind} key", "v": kind, "n": "int8"})
     rng, valid, outcomes = random.Random(request.node.name), NEIGHBOURS[kind][-1], Counter()

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime
 import gc
 import sys
+from decimal import Decimal
 from typing import NamedTuple
 
+import pyarrow
 import pytest
 from sim.cluster.kernel import kernel
 from support.replicas.replica_group import Group
@@ -21,6 +24,10 @@ from kudu_storage import Log, Tablet, schema_of
 pytestmark = pytest.mark.simulated
 PAYLOAD = bytes(256)
 OPERATIONS = 1024
+CELLS = {"int64 key": 1, "string": "é日", "varchar(9)": "a", "binary": b"a", "double": 1.5, "bool": True,
+         "decimal(9, 2)": Decimal("1.5"), "date": datetime.date(2026, 3, 14),
+         "timestamp": datetime.datetime(2026, 3, 14, tzinfo=datetime.UTC)}
+ALL_TYPES = schema_of({kind: kind for kind in CELLS})
 
 
 class Counts(NamedTuple):
@@ -35,6 +42,9 @@ RECORDED = {
     "read": Counts(390, 50),
     "read after a cache miss": Counts(6791, 384),
     "replicated write": Counts(60860, 7092),
+    "row": Counts(5830, 129),
+    "cells of a client's row": Counts(54, 0),
+    "frame": Counts(90, 2),
     "lookup": Counts(7172, 0),
     "transaction": Counts(22534, 257),
 }
@@ -122,6 +132,29 @@ async def test_a_replicated_write(tmp_path):
         with as_recorded("replicated write"):
             for _ in range(OPERATIONS // 4):
                 await leader.submit(b"value")
+
+
+def test_a_row_of_all_types(tmp_path):
+    with Tablet.create(tmp_path, ALL_TYPES) as typed:
+        typed.upsert(CELLS)
+        with as_recorded("row"):
+            for _ in range(OPERATIONS // 16):
+                typed.upsert(CELLS)
+
+
+def test_the_cells_of_a_clients_row():
+    row = ALL_TYPES.new_row()
+    with as_recorded("cells of a client's row"):
+        for position, value in enumerate(CELLS.values()):
+            row.set_loc(position, value)
+
+
+def test_a_frame_of_all_types(tmp_path):
+    frame = pyarrow.table({name: [value] * OPERATIONS for name, value in CELLS.items()})
+    with Tablet.create(tmp_path, ALL_TYPES) as typed:
+        typed.upsert_arrow(frame)
+        with as_recorded("frame"):
+            typed.upsert_arrow(frame)
 
 
 def test_a_lookup(tablet):
