@@ -35,6 +35,8 @@ if TYPE_CHECKING:
               help="Apply only operations before this hybrid time.")
 @click.option("--archive", metavar="ARCHIVE",
               help="Directory or URL of archived segments that continue the WAL in DIR, which is a backup.")
+@click.option("--branch", "branches", multiple=True, metavar="NAME",
+              help="With --archive, the branch to follow where a log's history forks. Repeat it for several tablets.")
 @click.option("--fs_data_dirs", "--fs-data-dirs", default="", metavar="DIRS",
               help="Comma-separated data directories. Default: those in DIR.")
 @click.option("--log-only", "--log_only", is_flag=True, help="Replay only the WAL and ignore the flushed rows.")
@@ -72,7 +74,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
            history_seconds: int | None, fs_metadata_dir: str, include_pending: bool, exclude_pending: bool,
            row_format: str | None, out: Path | None, csv_raw: bool, csv_bom: bool, report: str | None,
            rebuild_out: Path | None, uuid: str | None, new_identity: bool, table_name: str | None, quiet: bool,
-           strings_as_binary: bool, allow_short_log: bool, archive: str | None,
+           strings_as_binary: bool, allow_short_log: bool, archive: str | None, branches: tuple[str, ...],
            old_key_files: tuple[str, ...]) -> None:
     """Rebuild the rows of one or all tablets under DIR.
 
@@ -99,6 +101,8 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
             raise click.UsageError(f"{flag} requires --rebuild")
     if allow_short_log and (rebuild_out is None or (given_time is None and archive is None)):
         raise click.UsageError("--allow-short-log requires --rebuild and --at or --archive")
+    if branches and archive is None:
+        raise click.UsageError("--branch requires --archive")
     if old_key_files and given_provider() is None:
         raise click.UsageError("--old_encryption_key_file requires the current key, such as --encryption_key_file")
     at = None
@@ -144,7 +148,8 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
             from kudu_storage.wal.archive.continuation import Archive
 
             open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
-            run.archive = stack.enter_context(open_archive(archive))
+            run.archive = stack.enter_context(open_archive(archive, branches=branches))
+            run.archive.check_arguments(files.log_dir or files.wal_dir for files in tablets)
         run.blocks = None if log_only else _blocks(fs_data_dirs, tablets)
         results = run.all(tablets, are_all=tablet is None)
         if rows is not None:

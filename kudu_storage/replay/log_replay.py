@@ -208,6 +208,10 @@ def _read(log: FoundLog, metadata: ReplicaMetadata, report: ReplayReport, blocks
         report.problems.append(store_problem(error))
         return None
     check_completeness(read)
+    if options.continuation is not None:        # The backup and the ALTERs tell the schemas of archived segments.
+        last = options.continuation.route.start.sequence
+        report.problems[:] = [problem for problem in report.problems
+                              if problem.kind != "bad_header" or (problem.segment or 0) <= last]
     report.problems += options.archive_problems(read.clean_timestamp)
     return read
 

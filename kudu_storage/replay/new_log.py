@@ -27,9 +27,12 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import WALS, TabletFiles
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import pb
 from kudu_storage.replay.output_directory import OutputDirectory
+from kudu_storage.replay.point_in_time import LeftOut
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
+from kudu_storage.wal.lineage import TRUNCATIONS_NAME, Truncation
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
@@ -46,6 +49,7 @@ class NewLog:
     path: str
     indexes: range
     consumers: dict[str, int]
+    left_out: LeftOut | None
 
 
 def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
@@ -61,11 +65,12 @@ def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
 
 
 def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirectory, *, at: int | None,
-                key: WrappedKey | None, check_end: Callable[[int], None], on_segment: Callable[[int, int], None]
-                ) -> NewLog:
+                key: WrappedKey | None, check_end: Callable[[int], None], on_segment: Callable[[int, int], None],
+                truncation: Truncation | None = None) -> NewLog:
     """Durably write segments as a log in `out`, without the entries from `at` on.
 
-    `check_end` gets the timestamp of their last entry, and raises if that is too early.
+    `check_end` gets the timestamp of their last entry, and raises if that is too early. `truncation` has removed
+    entries of the backup, and has moved its consumers back.
 
     Raises:
         InvalidArgument: `out` holds tablets.
@@ -78,7 +83,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
     try:
         if key is not None:
             store_log_key(staging, key, disk)
-        is_alone = all(Path(file.path).parent == backup for file in segments)
+        is_alone = truncation is None and all(Path(file.path).parent == backup for file in segments)
         with survey_log(backup, keeps_open=True, is_strict=True) if is_alone else survey_files(segments) as survey:
             for number, member in enumerate(members := survey.require_intact(), 1):
                 with member.readable() as segment:
@@ -86,8 +91,13 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
                                     disk, target=os.path.join(staging, os.path.basename(segment.path)))
                 on_segment(number, len(members))
         for name, position in consumer_files(str(backup)).items():
-            NumberFile(consumer_path(staging, name)).write(position.number, disk)
-        return _cut_and_verify(staging, out.path, at, check_end)
+            NumberFile(consumer_path(staging, name)).write(
+                position.number if truncation is None else min(position.number, truncation.kept_index + 1), disk)
+        new = _cut_and_verify(staging, out.path, at, check_end)
+        if exists(record := os.path.join(staging, TRUNCATIONS_NAME)):       # The source itself was not truncated.
+            disk.unlink(record)
+            disk.sync_dir(staging)
+        return new
     except CorruptionError as error:
         if error.path is not None and error.path.startswith(staging):
             sources = {os.path.basename(file.path): file.path for file in segments}
@@ -97,7 +107,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
 
 def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callable[[int], None]) -> NewLog:
     with Log.open(directory) as log:
-        indexes = range(log.first_index, log.last.index + 1)
+        indexes, left_out = range(log.first_index, log.last.index + 1), None
         check_end(log.get(indexes[-1]).timestamp)
         if at is not None:
             first_timestamp = log.get(indexes[0]).timestamp
@@ -105,7 +115,9 @@ def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callabl
             if not indexes:
                 raise MissingOperations(f"the log has no entry before the requested time {time_text(at)}: its first is "
                                         f"at {time_text(first_timestamp)}", advice="a later time, or an earlier backup")
+            if indexes.stop <= log.last.index:
+                left_out = LeftOut(indexes.stop, log.get(indexes.stop).timestamp, log.last.index)
             log.truncate_after(indexes[-1])
         if (count := sum(map(len, log.payload_blocks()))) != len(indexes):
             raise Contradiction(f"the rebuilt log has {count} entries instead of {len(indexes)}", path=out)
-        return NewLog(out, indexes, {name: lag.position for name, lag in log.consumers().items()})
+        return NewLog(out, indexes, {name: lag.position for name, lag in log.consumers().items()}, left_out)

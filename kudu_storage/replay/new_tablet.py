@@ -30,6 +30,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, from_message, read_superblock, unpartitioned_superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.replay.point_in_time import has_columns_of, require_no_backup
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import (
     Rebuilt,
@@ -106,6 +107,8 @@ def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathL
     recorded = found.rows.table_name or report.table
     name = table_name if table_name is not None else recorded or f"recovered-{files.tablet_id}"
     check_table_name(name)
+    if not (has_columns := has_columns_of(found, options.continuation)):
+        require_no_backup(files, options.continuation)
     # The history of rowsets cannot be cut short, so a time within it is written as a snapshot (I2).
     cut_at = report.at if report.at is not None and report.at <= newest_flushed(found.rows.rowsets) else None
     superblock = from_message(_superblock(found, name, table_id or secrets.token_hex(16), cut_at))
@@ -117,8 +120,8 @@ def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathL
     done = write_replica(superblock, sole_voter_metadata(uuid, _FIRST.term), uuid, rows, out, blocks=blocks, disk=disk,
                          writing=writing, snapshot=None if cut_at is None else _SnapshotRows(found.tablet, cut_at))
     verify_rebuilt(done, expected)
-    return NewTablet(done, name, report.rows,
-                     tuple(_unknown(found, name if table_name is None and recorded is None else None, cut_at)))
+    default_name = name if table_name is None and recorded is None else None
+    return NewTablet(done, name, report.rows, tuple(_unknown(found, default_name, cut_at, has_columns)))
 
 
 class _SnapshotRows:
@@ -170,7 +173,7 @@ def _server_in(roots: ServerRoots, new: Superblock) -> str:
     return uuid
 
 
-def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None) -> Iterator[str]:
+def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None, has_columns: bool) -> Iterator[str]:
     if default_name is not None:
         yield f"the table's name is unknown, so it is named {default_name}; --table-name sets another"
     if found.superblock is None:
@@ -181,10 +184,8 @@ def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None) -
         if found.rows.report.pending and not found.rows.report.pending_applied:
             yield ("whether the pending operations were committed is unknown, so the tablet lacks them; "
                    "--include-pending adds them")
-    elif found.rows.report.at is not None and found.tablet.block_manager is not None:
-        if cut_at is not None:
-            yield "the rows come from the history of the flushed stores, so the tablet has no earlier snapshots"
-        version = found.superblock.schema_version
-        if version > found.schema_version or (version and found.rows.report.at <= found.first_timestamp):
-            yield ("the columns of that time are unknown, so the tablet has the later ones of the tablet metadata; "
-                   "only an earlier backup has a column that was dropped since")
+    elif cut_at is not None:
+        yield "the rows come from the history of the flushed stores, so the tablet has no earlier snapshots"
+    if not has_columns:
+        yield ("the columns of that time are unknown, so the tablet has the later ones of the tablet metadata; "
+               "only an earlier backup has a column that was dropped since")

@@ -140,6 +140,8 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
                         before_search=partial(_note_deaths, rowsets or (), stores))
     if rowsets is not None:
         replayer.named.flushed_until = newest_flushed(rowsets)      # superblock_age.A3
+        if log.backup_index:
+            replayer.named.backup_index = log.backup_index
     transactions = Transactions({} if superblock is None else superblock.message.txn_metadata,
                                 has_rowsets=rowsets is not None, until=until)
     read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, transactions, log, report.problems), rows,

@@ -27,13 +27,15 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
             key: bytes | None = None, old_keys: Sequence[bytes] = (), allow_short_log: bool = False,
             tablet_id: str | None = None, table_name: str | None = None, new_identity: bool = False,
             fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
-            progress: Callable[[RebuildProgress], None] | None = None) -> list[RebuildResult]:
+            progress: Callable[[RebuildProgress], None] | None = None, branch: str | Sequence[str] | None = None,
+            surviving: _Path | None = None) -> list[RebuildResult]:
     """Rebuild the tablets or the log of a directory in a new one, and verify them. The source is only read.
 
         kudu_storage.rebuild("backups/shop", "restored", archive="s3://backups/shop", at=before_the_mistake)
 
-    The rows that changed since the backup are held in memory, and remote segments are downloaded beside `out`. If
-    several histories in the archive continue the backup, the error lists their directories: pass one as `archive`.
+    The rows that changed since the backup are held in memory, and remote segments are downloaded beside `out`. It
+    follows the log's history through truncations. If a copy of the log has used the same archive, the history forks,
+    and the error lists the branches.
 
     Args:
         source: A backup, the directory of tablets or of a log, or segments that go back to a tablet's first operation.
@@ -50,6 +52,8 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
             `table_name`, and for segments without metadata.
         fs_data_dirs, fs_metadata_dir: The source's other directories, as for `Tablet.open()`.
         progress: Called often with the current step and how far it is.
+        branch: The name of the branch to follow at a fork, or one for each tablet that has a fork.
+        surviving: The directory that was backed up, if its log has segments that were not archived.
 
     Returns one result for each tablet, or one for a log. After an error, `out` has none of them.
 
@@ -67,6 +71,12 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         raise InvalidArgument("at is outside the range of hybrid time (1970 to 2112)")
     if allow_short_log and at is None and archive is None:
         raise InvalidArgument("allow_short_log requires at or archive")
+    branches = [] if branch is None else list(branch) if isinstance(branch, list | tuple) else [branch]
+    if not all(isinstance(name, str) for name in branches):
+        raise WrongType("branch must be a name or a list of names")
+    survivors = [] if surviving is None else [directory(surviving, "surviving must be a string or a path")]
+    if (branches or survivors) and archive is None:
+        raise InvalidArgument("branch and surviving require archive")
     if isinstance(old_keys, bytes):
         raise WrongType("old_keys must be a list of keys, not one key")
     if old_keys and key is None:
@@ -86,7 +96,10 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         roots = server_roots(source, fs_data_dirs).data_roots if fs_data_dirs else data_roots_in(tablets)
         blocks = stack.enter_context(closing(open_block_manager(roots, read_only=True))) if roots else None
         stack.enter_context(rebuilding.writing(SourcePermissions.of(tablets, out)))
-        archived = None if archive is None else stack.enter_context(rebuilding.open_archive(archive))
+        archived = None
+        if archive is not None:
+            archived = stack.enter_context(rebuilding.open_archive(archive, branches=branches, surviving=survivors))
+            archived.check_arguments(files.log_dir or files.wal_dir for files in tablets)
         try:
             results = [rebuilding.one(files, blocks, options.continued(files, archived)) for files in tablets]
         except BaseException:

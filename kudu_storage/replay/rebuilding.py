@@ -30,13 +30,15 @@ from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.new_log import is_plain_log, rebuild_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
 from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
+from kudu_storage.replay.point_in_time import LeftOut, left_out_notes
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, remove_rebuilt
 from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.wal.archive.continuation import Archive
-from kudu_storage.wal.reader import list_segments
+from kudu_storage.wal.reader import SegmentFile, list_segments
+from kudu_storage.wal.report import operations_text
 
 _IDS_SHOWN: Final = 10
 _BACK_UP_AGAIN: Final = "back it up to a new path now: the old backup and its archive will not have its later writes"
@@ -119,9 +121,10 @@ class Rebuilding:
         return self.new_identity or self.has_archive or self.options.at is not None or self.table_name is not None \
             or (files.superblock_path is None and files.cmeta_path is None)
 
-    def open_archive(self, location: str | os.PathLike[str]) -> Archive:
+    def open_archive(self, location: str | os.PathLike[str], *, branches: Sequence[str] = (),
+                     surviving: Sequence[str | os.PathLike[str]] = ()) -> Archive:
         """Open an archive, whose downloads need space beside the output. Raises as Archive."""
-        return Archive(location, scratch_parent=self.output.scratch,
+        return Archive(location, branches=branches, surviving=surviving, scratch_parent=self.output.scratch,
                        on_download=lambda done, total: self.progress(RebuildProgress("fetching", done, total)))
 
     def one(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions,
@@ -160,8 +163,12 @@ class Rebuilding:
     def _as_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult | None:
         """Rebuild a log of plain entries, or return None for the log of a tablet. Raises as one()."""
         archived = options.continuation
-        segments = archived.files if archived else [] if files.log_dir is None else list_segments(files.log_dir)
+        segments, cut = _segments_of(files, options), archived.route.truncation if archived else None
         if not is_plain_log(files, segments):
+            if archived is not None and (not segments or (cut is not None and not cut.kept_index)):
+                _require_no_problem(ReplayReport(files.tablet_id, problems=options.archive_problems(0)), files)
+                since = f" since its truncation at {time_text(cut.timestamp)}" if cut else ""
+                raise MissingOperations(f"the log has no entries{since}", path=str(files.wal_dir))
             return None
         if self.table_name is not None or options.include_pending or options.exclude_pending:
             raise InvalidArgument("a log of plain entries has no table name and no pending operations")
@@ -174,11 +181,11 @@ class Rebuilding:
             self._require_time(report, files)
 
         new = rebuild_log(files.wal_dir, segments, self.output, at=options.at, check_end=check_end,
-                          key=self._writing(files, options).key,
+                          key=self._writing(files, options).key, truncation=cut,
                           on_segment=lambda done, total: self.progress(RebuildProgress("writing", done, total)))
         return _result(report, new.path, None, None, len(new.indexes), [
             f"rebuilt in {new.path} as a log with the entries {new.indexes[0]} to {new.indexes[-1]}",
-            *_end_notes(report, options),
+            *_end_notes(report, files, options, new.left_out), *_truncation_notes(options, new.indexes[-1]),
             *(f"the consumer {name} continues at entry {position}" for name, position in new.consumers.items())])
 
     def _replay(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
@@ -204,7 +211,8 @@ class Rebuilding:
         return _result(report, done.path, done.tablet_id, new.table_name, new.rows, [
             f"rebuilt in {done.path} (server {done.server_uuid}) as the new tablet {done.tablet_id} of table "
             f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes",
-            *_end_notes(report, options), "it is its own only voter, and cannot join the old tablet's peers",
+            *_end_notes(report, files, options, _left_out_of(read)),
+            "it is its own only voter, and cannot join the old tablet's peers",
             *new.unknown, *([_BACK_UP_AGAIN] if self.has_archive else [])])
 
     def _writing(self, files: TabletFiles, options: ReplayOptions) -> Writing:
@@ -273,13 +281,35 @@ def _require_no_problem(report: ReplayReport, files: TabletFiles) -> None:
             raise report.error_of(problem, files.wal_dir)
 
 
-def _end_notes(report: ReplayReport, options: ReplayOptions) -> Iterator[str]:
+def _segments_of(files: TabletFiles, options: ReplayOptions) -> list[SegmentFile]:
+    if options.continuation is not None:
+        return options.continuation.files
+    return [] if files.log_dir is None else list_segments(files.log_dir)
+
+
+def _left_out_of(read: ReadReplica | None) -> LeftOut | None:
+    if read is None or not read.replayer.left_out_index or (last := read.replayer.tally.last_opid) is None:
+        return None
+    return LeftOut(read.replayer.left_out_index, read.replayer.left_out_timestamp, last[1])
+
+
+def _truncation_notes(options: ReplayOptions, last_index: int) -> Iterator[str]:
+    for cut in options.continuation.route.branch.truncations if options.continuation else ():
+        if options.at is not None and options.at <= cut.timestamp and cut.kept_index <= last_index < cut.last_index:
+            yield (f"it lacks {operations_text(last_index + 1, cut.last_index)}, which the log may have had at that "
+                   f"time, and which a truncation removed at {time_text(cut.timestamp)}")
+
+
+def _end_notes(report: ReplayReport, files: TabletFiles, options: ReplayOptions, left_out: LeftOut | None
+               ) -> Iterator[str]:
+    if left_out is not None:
+        yield from left_out_notes(left_out, _segments_of(files, options), options.continuation)
     if outside := report.time_note():
         yield outside
     elif report.at is None and report.last_timestamp:
         yield f"the last operation in the log is at {time_text(report.last_timestamp)}"
     if options.continuation is not None and (others := options.continuation.other_timelines):
-        yield f"the archive also has other histories of this log, which do not continue the backup: {', '.join(others)}"
+        yield f"the archive also has other histories of this log, which were not followed: {', '.join(others)}"
 
 
 def _result(report: ReplayReport, path: str, tablet_id: str | None, table_name: str | None, count: int,

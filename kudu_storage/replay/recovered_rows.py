@@ -26,6 +26,7 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import is_flushed, newest_flushed, open_rowsets
 from kudu_storage.replay.shown_rows import layout_at_end, shown_rows
 from kudu_storage.replay.superblock_age import require_current_superblock
+from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.wal.log_warnings import warn
 
@@ -101,13 +102,14 @@ class RowsToRead:
 class SettledRows:
     """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`.
 
-    `schema_version` is that at the end of the replay. The superblock's may be later. `first_timestamp` is that of
-    the log's first operation.
+    `schema` and `schema_version` are those at the end of the replay. The superblock's may be later. `first_timestamp`
+    is that of the log's first operation.
     """
 
     rows: RecoveredRows
     tablet: ReplayedTablet
     superblock: Superblock | None
+    schema: Schema
     schema_version: int
     first_timestamp: int
 
@@ -167,7 +169,8 @@ def settled_rows(files: TabletFiles, result: Replay, read: ReadReplica | None) -
     rows = _recovered(read, report, result.tablet.layout)
     newest = max(read.replayer.tally.last_timestamp, newest_flushed(rows.rowsets))
     return SettledRows(replace(rows, applied_timestamp=newest if report.at is None else min(newest, report.at)),
-                       result.tablet, read.superblock, read.schemas.version, read.replayer.tally.first_timestamp)
+                       result.tablet, read.superblock, read.schemas.layout.schema, read.schemas.version,
+                       read.replayer.tally.first_timestamp)
 
 
 def no_rows(superblock: Superblock) -> RecoveredRows:

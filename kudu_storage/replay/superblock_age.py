@@ -91,7 +91,7 @@ def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> boo
     marked = read.replayer.marked_timestamp
     if not marked:
         return False
-    if marked > read.log.backup_timestamp > 0 or _is_older(read, superblock):
+    if _is_older(read, superblock):
         return True
     if superblock.schema_version > read.log.segments[0].header.schema_version:
         return False        # A compaction forgets the changes of a dropped column.

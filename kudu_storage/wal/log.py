@@ -751,7 +751,7 @@ class Log(LogConsumers, LogAppender):
         if self._archive is not None:
             self._archive.suspend()
         self._writer.close()
-        truncate_segments(self._path, index, self._disk)
+        truncate_segments(self._path, index, self._disk, is_archived=self._archive is not None)
         clear_above(self._path, index, self._disk)
         self._begin_again()
 

@@ -7,37 +7,54 @@ retained operations can come after removed operations, even in later segments.
 from __future__ import annotations
 
 import itertools
+import os
+import time
 from typing import Any
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.encoding.codec import compress
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.fs.files.layout import ARCHIVE_RECORD
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import pb
 from kudu_storage.wal.log_inspection import facts_of
 from kudu_storage.wal.log_recovery import INDEX_MAX, footer_bytes
 from kudu_storage.wal.manifest import record_truncation
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
+from kudu_storage.wal.segment_writers import writer_id_of
 
 
-def truncate_segments(directory: str, index: int, disk: Disk) -> None:
-    """Remove every entry above `index`. Raises CorruptionError, DiskError."""
+def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bool = False) -> None:
+    """Remove every entry above `index`. Raises CorruptionError, DiskError.
+
+    An archived log keeps its first segment even if that becomes empty. It would otherwise lose its id, and have nothing
+    with which to tell its archive.
+    """
+    from kudu_storage.wal.lineage import Truncation, add_truncation  # A log starts faster without JSON.
+
+    is_archived = is_archived or exists(os.path.join(directory, ARCHIVE_RECORD))
     record_truncation(directory, index, disk)
     _remove_replaced(directory, index, disk)
+    writer_ids, sequence, last_index = set(), 0, index
     followed = False                # by a segment that stays: then its number must stay too, if with nothing in it
-    for file in reversed(list_segments(directory)):
+    for file in reversed(files := list_segments(directory)):
         with open_segment(file.path) as segment:
             rest = _rest_of(segment, index)
-            if not rest.cut:
-                if rest.max_index is not None:
-                    return          # its operations are at or below the index, so all that count before it are
-            elif rest.entries or followed:
+            if not rest.cut and rest.max_index is not None:
+                break               # its operations are at or below the index, so all that count before it are
+            writer_ids.add(writer_id_of(segment.header))
+            if rest.cut:
+                sequence, last_index = segment.sequence, max(last_index, facts_of(segment).last_index or 0)
+                if not (rest.entries or followed or (is_archived and file is files[0])):
+                    disk.unlink(file.path)
+                    disk.sync_dir(directory)
+                    continue
                 _replace(segment, rest, disk)
-            else:
-                disk.unlink(file.path)
-                disk.sync_dir(directory)
-                continue
         followed = True
+    add_truncation(directory, Truncation(from_micros(time.time_ns() // 1000), index, last_index, sequence,
+                                         tuple(sorted(writer_ids))), disk)
 
 
 def _remove_replaced(directory: str, index: int, disk: Disk) -> None:

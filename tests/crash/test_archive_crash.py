@@ -11,6 +11,7 @@ from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import CorruptionError
 from kudu_storage.fs.files.layout import LOG_INSTANCE
+from kudu_storage.wal import lineage
 
 ID = "ab" * 16
 
@@ -23,7 +24,9 @@ def entries_in(directory, key):
 @pytest.mark.slow
 @pytest.mark.parametrize(("durability", "key"), [
     ("fsync", None), ("os", None), pytest.param("fsync", b"k" * 32, marks=pytest.mark.slow, id="encrypted")])
-def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, durability, key):
+def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, durability, key, monkeypatch):
+    monkeypatch.setattr(lineage, "identity_of", os.path.basename)       # Each state is checked in a new directory.
+
     def open_log(root, **options):
         return Log.open(root / "log", create=True, tablet_id=ID, archive=root / "far" / "archive", key=key, **options)
 

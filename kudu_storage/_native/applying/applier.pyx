@@ -22,7 +22,7 @@ from kudu_storage._native.rows.decoded_row cimport (
     DecodeStatus, decode_row, sets_changeable,
 )
 from kudu_storage._native.wal.named_stores cimport (
-    ORDER_EARLIER, ORDER_LATER, ORDER_ROW_MISSING, RowResult, RowSetOrder, next_row, order_of,
+    ORDER_EARLIER, ORDER_LATER, ORDER_ROW_MISSING, RowResult, RowSetOrder, follows_backup, next_row, order_of,
 )
 from kudu_storage._native.wal.row_results cimport (
     OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING, OUTCOME_OPEN,
@@ -178,7 +178,7 @@ cdef int _apply_committed(Applier self, const WriteOperation* write) except APPL
             marked_ops |= 1 << self.scratch.row.op
         number += 1
     self.auto_counter = max(self.auto_counter, counter)
-    if write.timestamp > self.named.flushed_until and _leaves_deltas(marked_ops):
+    if write.timestamp > self.named.flushed_until and _leaves_deltas(marked_ops) and write.index <= self.named.backup_index:
         self.marked_time = max(self.marked_time, write.timestamp)
     return APPLIED if next_row(self.named, &results, &said) == 0 else _stop(self, APPLY_RESULT_COUNT, number)
 
@@ -198,6 +198,7 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     cdef Verdict verdict
     cdef int64_t ahead = write.first_ahead + number if write.first_ahead >= 0 else -1
     cdef bint is_of_later_rowset = False, is_spared = False
+    cdef bint is_by_key = follows_backup(self.named, write.index, write.timestamp)
     if said.outcome == OUTCOME_FAILED:
         self.totals.failed += 1
         return APPLIED
@@ -213,7 +214,7 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     if self.spared is not None:
         self.spared.find(row, &found.position)
         is_spared = found.position.found
-    if not self.is_log_alone:
+    if not self.is_log_alone and not is_by_key:
         if order_of(self.named, said.unlisted) != ORDER_EARLIER and not is_spared:
             is_of_later_rowset = _find_of_unlisted(self, row, said.unlisted, ahead, &found)
         if said.outcome == OUTCOME_FLUSHED or (said.active_count == 0 and not is_of_later_rowset):
@@ -224,7 +225,13 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     if is_spared:
         self.totals.unknown += 1
         return APPLIED
-    if is_of_later_rowset:
+    if is_by_key:
+        _find_by_key(self, row, ahead, &found)
+        if found.place == PLACE_NONE:
+            found.place, known = PLACE_ROWS, ROW_DEAD
+        if self.named.later_rowset < 0:
+            self.named.later_rowset = said.unlisted
+    elif is_of_later_rowset:
         if found.place == PLACE_NONE:
             return APPLY_CONTRADICTION
     elif said.rowset >= 0 and not self.is_log_alone:
@@ -245,8 +252,22 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     self.totals.earlier += known == ROW_UNKNOWN and said.outcome == OUTCOME_MUTATED and not is_insert(row.op) \
         and not is_upsert(row.op)
     # A restart marks rows that did nothing as well; only those that did something are in a flushed store.
-    self.totals.flushed += said.outcome == OUTCOME_FLUSHED and verdict != VERDICT_NOTHING
+    self.totals.flushed += said.outcome == OUTCOME_FLUSHED and verdict != VERDICT_NOTHING and not is_by_key
     return _carry_out(self, write, row, &found, verdict)
+
+
+cdef int _find_by_key(Applier self, const DecodedRow* row, int64_t ahead, Found* found) except -1 nogil:
+    """Find a row in all stores, because its COMMIT does not tell which one has it."""
+    cdef const KeyPlace* place = self.ahead.place(ahead) if ahead >= 0 else NULL
+    if self.before_search is not None:
+        with gil:
+            self.before_search()
+            self.before_search = None
+    # Not every row was looked for ahead, and a place may be from before the deleted rows were marked.
+    if place == NULL or place.store == NULL or (<RowStore> place.store.store).live.is_dead(place.row):
+        ahead = -1
+    _find_row(self, row, ahead, found)
+    return 0
 
 
 cdef bint _find_of_unlisted(Applier self, const DecodedRow* row, int64_t rowset_id, int64_t ahead,
@@ -254,13 +275,7 @@ cdef bint _find_of_unlisted(Applier self, const DecodedRow* row, int64_t rowset_
     """Find a row that an unlisted rowset held, and return whether that rowset is later than the superblock. Its place is then
     PLACE_NONE if this row, or an earlier one of the rowset, is missing."""
     cdef RowSetOrder before = order_of(self.named, rowset_id)
-    cdef const KeyPlace* place = self.ahead.place(ahead) if ahead >= 0 else NULL
-    if self.before_search is not None:
-        with gil:
-            self.before_search()
-            self.before_search = None
-    # A row was looked for ahead only if its rowset was known to be later by then.
-    _find_row(self, row, ahead if place != NULL and place.store != NULL else -1, found)
+    _find_by_key(self, row, ahead, found)
     if before == ORDER_LATER:
         return True
     if self.named.judge_unlisted(rowset_id, found.place != PLACE_NONE,

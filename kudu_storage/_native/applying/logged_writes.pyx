@@ -13,7 +13,9 @@ from kudu_storage._native.rows.decoded_row cimport (
 )
 from kudu_storage._native.rows.write_request cimport WriteRequest, parse_write
 from kudu_storage._native.wal.entry cimport OP_WRITE
-from kudu_storage._native.wal.named_stores cimport ORDER_EARLIER, ORDER_LATER, NamedStores, RowResult, next_row, order_of
+from kudu_storage._native.wal.named_stores cimport (
+    ORDER_EARLIER, ORDER_LATER, NamedStores, RowResult, follows_backup, next_row, order_of,
+)
 from kudu_storage._native.wal.row_results cimport OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING
 
 from kudu_storage.schema.schema import Schema
@@ -47,7 +49,8 @@ cdef class LoggedWrites:
             return APPLY_MALFORMED
         # A write that is not decoded still tells which ids were given out before it.
         self.applier.auto_counter = max(self.applier.auto_counter, parsed.auto_counter)
-        if write.has_commit and not self.applier.is_log_alone:
+        if write.has_commit and not self.applier.is_log_alone \
+                and not follows_backup(self.applier.named, write.index, write.timestamp):
             status = self._pass_over(write.results, parsed.has_transaction or write.timestamp <= self.applier.named.flushed_until)
             if status != 0:
                 return APPLIED if status > 0 else APPLY_MALFORMED
@@ -91,7 +94,8 @@ cdef class LoggedWrites:
         cdef Cursor rows, results
         cdef RowResult said
         cdef int64_t counter
-        if not self._changes_rowsets(write.results):
+        cdef bint is_by_key = follows_backup(self.applier.named, write.index, write.timestamp)
+        if not is_by_key and not self._changes_rowsets(write.results):
             return True
         if not parse_write(request, &parsed) or not _take(self, &parsed, write):
             return False
@@ -102,7 +106,8 @@ cdef class LoggedWrites:
         row.indirect_bytes = 0
         while next_row(self.applier.named, &results, &said) == 1 \
                 and decode_row(&rows, write.indirect, write.projection, self.applier.info, row, &counter) == DECODE_OK:
-            if row.fault == ROW_VALID and order_of(self.applier.named, said.unlisted) == ORDER_LATER:
+            if row.fault == ROW_VALID and (said.rowset >= 0 or said.unlisted >= 0 if is_by_key
+                                           else order_of(self.applier.named, said.unlisted) == ORDER_LATER):
                 self.applier.ahead.add(NULL, row.key, row.key_size, row.key_prefix)
             elif said.rowset < 0 or row.fault != ROW_VALID or self.applier.named_places[said.rowset] == NULL:
                 self.applier.ahead.add_none()

@@ -8,6 +8,8 @@
      which case its changes are not flushed. Its id does not tell which, but a row that it held does: rows move only from
      MemRowSets to rowsets, and from rowsets to ones with higher ids. So the rowset is later if and only if replay has the
      row live in the MemRowSet, or in a rowset with a lower id.
+ N4  A write that came after a backup is in none of its stores, whatever its COMMIT names or a restart has marked: the source
+     and the backup may both have used an id again. Its rows are found by key.
 """
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
@@ -56,6 +58,7 @@ cdef class NamedStores:
     cdef UnlistedRowSet[UNLISTED_KNOWN_MAX] unlisted    # by the lowest bits of their ids
     cdef int64_t later_rowset           # the first that N3 has shown to be later; -1: none
     cdef public uint64_t flushed_until  # the rows of later writes are looked at even if a restart has marked them as flushed
+    cdef public int64_t backup_index    # the last operation that a backup's stores can hold (N4)
     # The last OperationResultPB and what it says: rows of one operation, and of many, mostly have the same.
     cdef uint8_t[RESULT_BYTES_KNOWN_MAX] known
     cdef size_t known_bytes             # 0: none
@@ -66,6 +69,11 @@ cdef class NamedStores:
     cdef int read(self, Slice result, RowResult* out) noexcept nogil
     # N3, for a row of an unlisted rowset. `holder` is the rowset in which the row is live, or -1 for the MemRowSet.
     cdef RowSetOrder judge_unlisted(self, int64_t rowset_id, bint is_live, int64_t holder) noexcept nogil
+
+
+cdef inline bint follows_backup(NamedStores stores, int64_t index, uint64_t timestamp) noexcept nogil:
+    """N4. The timestamp matters for a copy whose log has lost operations that were flushed."""
+    return index > stores.backup_index and timestamp > stores.flushed_until
 
 
 cdef inline RowSetOrder order_of(NamedStores stores, int64_t rowset_id) noexcept nogil:

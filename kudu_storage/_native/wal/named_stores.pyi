@@ -9,6 +9,9 @@ class NamedStores:
         closed_transactions: the ids of the transactions that it records as aborted, or as committed and flushed.
     """
 
+    backup_index: int
+    """The last operation that a backup's stores can hold. The rows of later writes are found by key."""
+
     flushed_until: int
     """The rows of writes above this timestamp are looked at even if a restart has marked them as flushed."""
 

@@ -1,5 +1,5 @@
 """Checks the stores that a log's COMMITs refer to against the superblock. Declared in named_stores.pxd."""
-from libc.stdint cimport UINT64_MAX
+from libc.stdint cimport INT64_MAX, UINT64_MAX
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy
 
@@ -15,7 +15,7 @@ cdef class NamedStores:
         self.knows_flushed = last_durable_mrs_id is not None
         self.last_durable_mrs_id = last_durable_mrs_id if self.knows_flushed else 0
         self.highest_memrowset = self.highest_rowset = self.highest_listed = self.lowest_active = self.later_rowset = -1
-        self.flushed_until = UINT64_MAX
+        self.flushed_until, self.backup_index = UINT64_MAX, INT64_MAX
         self.rowsets = <RecordedRowSet*> calloc(len(rowsets) + 1, sizeof(RecordedRowSet))
         self.closed = <int64_t*> calloc(len(closed_transactions) + 1, sizeof(int64_t))
         if self.rowsets == NULL or self.closed == NULL:

@@ -37,7 +37,7 @@ from kudu_storage._native.wal.state cimport (
 from kudu_storage._native.wal.truncations cimport Truncations, truncations_retain
 from kudu_storage._native.base.payload cimport get_rows, payload_bytes, payload_list
 from kudu_storage._native.base.posix cimport (
-    coarse_realtime_us, monotonic_us, pthread_cond_signal, pthread_cond_wait, pthread_mutex_lock, pthread_mutex_unlock,
+    monotonic_us, pthread_cond_signal, pthread_cond_wait, pthread_mutex_lock, pthread_mutex_unlock, realtime_us,
 )
 from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
 
@@ -626,8 +626,8 @@ cdef class LogWriter:
         return 0
 
     cdef uint64_t _next_timestamp(self) noexcept:
-        """Hybrid time: now, but above the last one."""
-        cdef uint64_t now = (<uint64_t> coarse_realtime_us()) << 12
+        """Hybrid time: now, but above the last one. A coarse clock would date an entry before its append began."""
+        cdef uint64_t now = (<uint64_t> realtime_us()) << 12
         self.core.last_timestamp = max(now, self.core.last_timestamp + 1)
         return self.core.last_timestamp
 

@@ -13,10 +13,12 @@ P3  After a problem nothing more is applied; entries are still counted. Rows of 
 P4  The rows on disk that operations change are found before the first of those that are ready is applied (keys_ahead).
 P5  The operations of multi-row transactions are handed to Python (transactions.py), which gives the writes back when their
     transaction commits. Those whose rows are all flushed are passed over here.
+P6  A log can be read from several copies that overlap. Each supplies the operations after the last one of the copy before,
+    and the COMMITs that are still missing.
 May not touch: files, sockets. One thread at a time.
 """
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT64_MAX, UINT64_MAX, int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from kudu_storage._native.applying.applier cimport (
@@ -131,7 +133,14 @@ cdef class Replayer:
     cdef bint finishing
     cdef bint include_pending
     cdef uint64_t until
+    # the copy in hand (P6)
+    cdef int64_t known_term             # of the last operation of the copy before; index 0: there is none
+    cdef int64_t known_index
+    cdef bint is_repeating              # that operation is still to come
+    cdef int64_t last_index             # later operations do not count
     # results
+    cdef readonly int64_t left_out_index        # the first write or ALTER that `until` has left out; 0: none
+    cdef readonly uint64_t left_out_timestamp
     cdef readonly LogTally tally
     cdef int64_t orphan_commits
     cdef int64_t ops_applied
@@ -155,6 +164,7 @@ cdef class Replayer:
     def __cinit__(self, MemRowSet rows not None, RowLayout layout not None, NamedStores named not None, *,
                   RowStores stores=None, size_t pending_bytes_max=PENDING_BYTES_MAX, until=None, before_search=None):
         self.until = UINT64_MAX if until is None else until
+        self.last_index = INT64_MAX
         self.window = PendingWindow(pending_bytes_max)
         self.named = named
         self.applier = Applier(rows, layout)
@@ -175,6 +185,16 @@ cdef class Replayer:
         self.batch = 0
         self.in_batch = False
         return self.resume()
+
+    def begin_copy(self, after, bint repeats, last_index):
+        """The next chunks are of a copy that counts from after the OpId `after`, and up to `last_index`. Each may be None.
+        `repeats`: the copy has that operation too (P6)."""
+        self.last_index = INT64_MAX if last_index is None else last_index
+        if after is not None:
+            self.known_term, self.known_index = after
+            self.is_repeating = repeats
+            if self.window.first_index >= 0:        # What has no COMMIT in a backup is not in its stores.
+                self.named.backup_index = min(self.named.backup_index, self.window.first_pending - 1)
 
     def resume(self):
         """Go on after an event."""
@@ -489,10 +509,23 @@ cdef int _take_entry(Replayer self, const LogEntry* entry) noexcept nogil:
         if self.trouble.code == PROBLEM_NONE:
             return _problem(self, PROBLEM_BAD_INDEX, entry.term, entry.index, -1, offset)
         return EVENT_DONE
+    if entry.index > self.last_index or (self.known_index and _is_repeated(self, entry)):
+        return EVENT_DONE
     count_entry(self.tally, entry)
     if self.trouble.code != PROBLEM_NONE:
         return EVENT_DONE
     return _take_replicate(self, entry, offset) if entry.type == ENTRY_REPLICATE else _take_commit(self, entry, offset)
+
+
+cdef bint _is_repeated(Replayer self, const LogEntry* entry) noexcept nogil:
+    """Whether an earlier copy has supplied this entry (P6)."""
+    if entry.type != ENTRY_REPLICATE:
+        return entry.index <= self.known_index and not (self.window.ready_end <= entry.index < self.window.next_index
+                                                        and not slot_of(self.window, entry.index).committed)
+    if not self.is_repeating:
+        return False
+    self.is_repeating = entry.index != self.known_index or entry.term != self.known_term
+    return True
 
 
 cdef inline int _take_replicate(Replayer self, const LogEntry* entry, int64_t offset) noexcept nogil:
@@ -620,6 +653,8 @@ cdef bint _has_failed(Replayer self, Slice result) noexcept nogil:
 
 cdef int _apply(Replayer self, PendingOp* op, int64_t index) except -1 nogil:
     if op.timestamp >= self.until and (op.op_type == OP_WRITE or op.op_type == OP_ALTER_SCHEMA):
+        if not self.left_out_index:
+            self.left_out_index, self.left_out_timestamp = index, op.timestamp
         return EVENT_DONE
     if op.absent:
         self.reload_segment = op.segment

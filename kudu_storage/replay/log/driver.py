@@ -37,11 +37,15 @@ class ReplayDriver:
         self.transactions = transactions
         self._include_pending = False
         self._log = log
+        self._parts = list(log.parts.items())       # those that have not begun
         self.problems = problems
         self._malformed: dict[int, BadFormat] = {}      # by segment
 
     def feed(self, chunk: BatchChunk, number: int) -> None:
         """Replay the log's next chunk, which is from segment `number`."""
+        while self._parts and self._parts[0][0] <= number:
+            _, part = self._parts.pop(0)
+            self.replayer.begin_copy(part.after, part.repeats, part.last_index)
         event = self.replayer.feed(chunk, number)
         while event != DONE:
             self._reply(event)

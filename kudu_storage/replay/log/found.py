@@ -1,7 +1,7 @@
 """Opens the segments of a replica's log for replay, and reports those that cannot be replayed. Read-only."""
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -13,7 +13,7 @@ from kudu_storage.wal.report import Problem, SegmentReport, SegmentStatus
 from kudu_storage.wal.survey import Survey, SurveyedFile, survey_files, survey_log
 
 if TYPE_CHECKING:
-    from kudu_storage.wal.archive.continuation import Continuation
+    from kudu_storage.wal.archive.history.segments import Continuation, LogPart
 
 
 @dataclass(slots=True)
@@ -22,7 +22,8 @@ class FoundLog:
 
     `begins_unread` and `goes_on_unread` say whether there are other segments before or after them. `generation` is that
     of the latest superblock that was written for this log (superblock_age.A2). If the log continues a backup's,
-    `backup_timestamp` is that of the backup's last operation.
+    `backup_index` and `backup_timestamp` are those of the backup's last operation, and `parts` has each of the
+    continuation's by the position of its first segment.
     """
 
     segments: list[Segment] = field(default_factory=list)
@@ -32,7 +33,9 @@ class FoundLog:
     problems: list[Problem] = field(default_factory=list)
     generation: Generation = field(default_factory=Generation)
     continues_backup: bool = False
+    backup_index: int = 0
     backup_timestamp: int = 0
+    parts: dict[int, LogPart] = field(default_factory=dict)
     survey: Survey = field(default_factory=lambda: Survey([]))
 
     @property
@@ -61,15 +64,31 @@ def find_log(directory: Path | None, continuation: Continuation | None = None, *
     `is_strict` is as for survey_log(). Raises NotFound or DiskError for the directory.
     """
     if continuation is not None:
-        found = _replayable(survey_files(continuation.files, keeps_open=True))
-        found.continues_backup, found.backup_timestamp = True, continuation.backup_timestamp
-        return found
+        return _continued(continuation)
     if directory is None:
         return _replayable(Survey([]))
     found = _replayable(survey_log(directory, keeps_open=True, is_strict=is_strict))
     with suppress(OSError):     # After the segments are open, so that it covers the log GC before that.
         found.generation = Generation.of_file(generation_file(directory))
     return found
+
+
+def _continued(continuation: Continuation) -> FoundLog:
+    start = continuation.route.start
+    whole = FoundLog(continues_backup=True, backup_index=start.last.index, backup_timestamp=start.timestamp)
+    with ExitStack() as opened:
+        for part in continuation.parts:
+            found = opened.enter_context(_replayable(survey_files(part.files, keeps_open=True)))
+            whole.parts[len(whole.segments)] = part
+            whole.segments += found.segments
+            whole.passed_over += found.passed_over
+            whole.problems += found.problems
+            whole.begins_unread |= found.begins_unread
+            if found.goes_on_unread:
+                whole.goes_on_unread = True
+                break
+        opened.pop_all()
+    return whole
 
 
 def _replayable(survey: Survey) -> FoundLog:

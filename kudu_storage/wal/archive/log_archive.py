@@ -43,6 +43,7 @@ from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.recognition import first_missing, require_recorded
 from kudu_storage.wal.archive.recorder import Recorder
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
@@ -402,9 +403,11 @@ class LogArchive(Archive):
             raise DiskError("the log's segments are missing", path=self._directory.path)
         store, record = self._open_store(), self._recorder.read()
         require_recorded(store, self.options.name, record, min(sizes))      # A6
+        claim = Claim(store, self._directory.path, closed)
+        self._require_generation(generation)
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
-            functools.partial(self._local_segment, generation), self._lost_number)
+            functools.partial(self._local_segment, generation), claim, self._lost_number)
         if (missing := first_missing(store, record, timeline, min(sizes))) is not None:     # A7
             with self._recorder.lock:
                 self._require_generation(generation)

@@ -18,7 +18,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
-from kudu_storage.errors import CorruptionError, MissingKey
+from kudu_storage.errors import CorruptionError, DiskError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name
 from kudu_storage.fs.files.permissions import Permissions
@@ -28,6 +28,7 @@ from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
 from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
 from kudu_storage.wal.archive.origin import ORIGIN, Origin
+from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
 from kudu_storage.wal.archive.verification import require_intact
 from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
@@ -35,6 +36,7 @@ from kudu_storage.wal.segment_writers import continues, writer_of
 
 _TAIL_BYTES: Final = 256        # the footer with its time, and the end of the last entry
 _LINE_BYTES: Final = 64
+_RIVALS_MAX: Final = 64
 
 Opener = Callable[[int], AbstractContextManager[Segment]]
 
@@ -196,18 +198,24 @@ class Timeline:
 
 
 def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, known_number: int, sizes: dict[int, int],
-                    open_local: Opener, above: int = 0) -> tuple[Timeline, set[int] | None]:
+                    open_local: Opener, claim: Claim, above: int = 0) -> tuple[Timeline, set[int] | None]:
     """Return the newest timeline that a log continues and the segments that it has, or else an empty one and None.
 
     Args:
         known_number: The highest number that an earlier listing of the archive has shown, or 0.
         sizes, open_local: As for `Timeline.shared_with()`.
+        claim: Makes the timeline that of the log's directory. Those of other directories are passed over.
         above: Timelines up to this number are left to a clone of the log.
     """
     unused = next(timeline for number in itertools.count(max(known_number, above) + 1)
                   if not (timeline := Timeline(store, tablet_id, number, key)).exists())
     existing = [Timeline(store, tablet_id, number, key) for number in range(unused.number - 1, above, -1)]
     for timeline in existing:
-        if (shared := timeline.shared_with(sizes, open_local)) is not None:
+        shared = timeline.shared_with(sizes, open_local)
+        if shared is not None and claim.take(timeline.name, is_empty=False):
             return timeline, shared
-    return existing[0] if existing and existing[0].is_empty() else unused, None
+    for number in range(existing[0].number if existing else unused.number, unused.number + _RIVALS_MAX):
+        timeline = Timeline(store, tablet_id, number, key)
+        if timeline.is_empty() and claim.take(timeline.name, is_empty=True):
+            return timeline, None
+    raise DiskError(f"other copies of the log keep taking each new timeline of {tablet_id}")

@@ -17,6 +17,7 @@ from kudu_storage.wal.backup.pinned_log import PinnedLog, PinnedSegment, SourceC
 from kudu_storage.wal.backup.transfer import Reader, Transfer
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.find_operation import find_operation
+from kudu_storage.wal.lineage import directory_id, read_truncations
 from kudu_storage.wal.log_inspection import surveyed
 from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest
 from kudu_storage.wal.number_file import NumberFile
@@ -130,18 +131,33 @@ class LogCopy:
                 self._destination.staged.write_file(os.path.join(self.directory, MANIFEST_NAME),
                                                     encode_manifest(found.new_manifest()), Permissions.of(newest.path))
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,
-                      fingerprint(self.directory))
+                      fingerprint(self.directory), found.end.writer_id, directory_id(log.directory))
 
     def require_previous_end(self, log: PinnedLog) -> None:
-        """Raise InvalidArgument if the copy shows that the source lacks the previous backup's last operation."""
+        """Raise InvalidArgument if the copy shows that the source lacks the previous backup's last operation.
+
+        Only a truncation in the directory that was backed up excuses that.
+        """
         previous = self._destination.previous
         if previous is None or (end := previous.logs.get(self._name)) is None:
             return
+        if end.directory_id in ("", directory_id(log.directory)) and any(
+                cut.has_removed(end.writer_id, end.last.index) if end.directory_id
+                else cut.kept_index < end.last.index <= cut.last_index and cut.timestamp > end.timestamp
+                for cut in read_truncations(log.directory)):
+            return
         found = find_operation((file.path for file in reversed(list_segments(self.directory))), end.last.index)
-        if log.last.index < end.last.index or (found and (found[0] != end.last.term or found[1] > end.timestamp)):
-            raise InvalidArgument(f"the source lacks operation {end.last} of the previous backup, as an older copy "
-                                  "does, so the backup's last writes would be lost", path=self._destination.path,
-                                  advice=ELSEWHERE)
+        is_other = found is not None and (found[0] != end.last.term or found[1] > end.timestamp)
+        if (log.last.index < end.last.index or is_other) and not self._has_replaced(log, end):
+            raise InvalidArgument(f"the source lacks operation {end.last} of the previous backup, as an older or a "
+                                  "corrupt copy does, so the backup's last writes would be lost",
+                                  path=self._destination.path, advice=ELSEWHERE)
+
+    def _has_replaced(self, log: PinnedLog, end: LogEnd) -> bool:
+        """Return whether a plain log has gone on past the previous backup, with entries that replace operations."""
+        return self._name == "." and log.last.term > end.last.term and bool(log.segments) \
+            and log.segments[-1].segment.sequence >= end.sequence \
+            and end.directory_id in ("", directory_id(log.directory))
 
     def _verify_segment(self, pinned: PinnedSegment) -> None:
         with open_segment(os.path.join(self.directory, os.path.basename(pinned.segment.path))) as segment:

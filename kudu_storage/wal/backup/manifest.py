@@ -5,14 +5,17 @@ tables. Opening a backup does not read it.
 """
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, NewerVersion
 from kudu_storage.fs.files.encryption import HEADER_BYTES
+from kudu_storage.fs.files.layout import WALS
 from kudu_storage.wal.reader import list_segments
 
 MANIFEST: Final = ".kudu-storage.backup"
@@ -21,12 +24,17 @@ _SAMPLE_BYTES: Final = 4096
 
 
 class LogEnd(NamedTuple):
-    """A log's last operation, the highest timestamp in its segment, the last segment, and the log's fingerprint()."""
+    """A log's last operation, the highest timestamp in its segment, the last segment, and the log's fingerprint().
+
+    `writer_id` wrote that segment, and `directory_id` is the source's (wal/lineage.py). Release 0.5.0 records neither.
+    """
 
     last: OpId
     timestamp: int
     sequence: int
     fingerprint: int
+    writer_id: int = 0
+    directory_id: str = ""
 
 
 class Manifest(NamedTuple):
@@ -50,15 +58,29 @@ def read_manifest(directory: str) -> Manifest | None:
     path = os.path.join(directory, MANIFEST)
     try:
         with open(path, "rb") as file:
-            data = file.read()
+            return parse_manifest(file.read(), path)
     except FileNotFoundError:
         return None
+
+
+def recorded_end(log_directory: Path) -> LogEnd | None:
+    """Return where a log ended if it is that of a backup, which may have been used since. Raises OSError."""
+    log = log_directory.absolute()
+    root, name = (log.parent.parent, f"{WALS}/{log.name}") if log.parent.name == WALS else (log, ".")
+    with contextlib.suppress(BadFormat, NewerVersion):
+        if (manifest := read_manifest(str(root))) is not None:
+            return manifest.logs.get(name)
+    return None
+
+
+def parse_manifest(data: bytes, path: str) -> Manifest:
+    """Raises BadFormat or NewerVersion, which name `path`."""
     try:
         stored = json.loads(data)
         if stored["version"] <= _VERSION:
             return Manifest(stored["kind"], stored["source_id"], {
                 name: LogEnd(OpId(*map(int, end["last"])), int(end["timestamp"]), int(end["sequence"]),
-                             int(end["fingerprint"]))
+                             int(end["fingerprint"]), int(end.get("writer_id", 0)), str(end.get("directory_id", "")))
                 for name, end in stored["logs"].items()})
     except (ValueError, LookupError, TypeError, AttributeError):
         raise BadFormat("the manifest of the previous backup is corrupt", path=path,

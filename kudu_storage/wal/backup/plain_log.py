@@ -44,6 +44,7 @@ def back_up_log(directory: str, path: str | os.PathLike[str], progress: Progress
         destination.staged.write_file(os.path.join(copy.directory, LOCK_NAME), b"", model)     # It marks an empty log.
         transfer.expect("verifying", log.length)
         end = copy.verify(log)
+        copy.require_previous_end(log)
         destination.publish(Manifest("log", log.tablet_id, {".": end}), model)
         return BackupResult(destination.path, log.last, log.timestamp, transfer.copied_bytes, copy.reused_bytes, {})
 

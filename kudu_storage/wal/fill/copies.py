@@ -106,7 +106,7 @@ def own_files(directory: str) -> LogFiles:
 def source_files(source: str | os.PathLike[str], own: LogFiles, stack: contextlib.ExitStack) -> list[LogFiles]:
     """Return the copies of a log in a log directory, a root or an archive. Raises NotFound or InvalidArgument."""
     tablet_id = None if own.tablet_id is None else own.tablet_id.decode("ascii", "replace")
-    found = [LogFiles(str(timeline.location), timeline.segments, timeline.path_of, own.tablet_id)
+    found = [LogFiles(str(timeline.location), timeline.sequences(), timeline.path_of, own.tablet_id)
              for timeline in stack.enter_context(Archive(source, noun="source")).timelines(tablet_id, None)]
     if any(os.path.realpath(files.name) == os.path.realpath(own.name) for files in found):
         raise InvalidArgument("the source is the log that is being repaired", path=os.fspath(source),

@@ -265,7 +265,7 @@ class SharedFiles:
         self.page.begin_rewrite(index)
         try:
             self.positions.move_back(index + 1)
-            truncate_segments(self.path, index, self.disk)
+            truncate_segments(self.path, index, self.disk, is_archived=self.settings.archive is not None)
             clear_above(self.path, index, self.disk)
         finally:
             self._recover(self.settings)

@@ -61,7 +61,7 @@ def hanging_store(monkeypatch):
     released, entered, add = threading.Event(), threading.Event(), DirectoryStore.add
 
     def add_late(store, *arguments):
-        if store._root.endswith("archive"):
+        if store._root.endswith("archive") and arguments[1].startswith("wal-"):
             entered.set()
             released.wait()
         return add(store, *arguments)
@@ -244,9 +244,12 @@ def test_a_kill_and_a_key_rotation_continue_the_timeline(tmp_path, opened, key, 
         assert not collects or log.gc().segments == 2
         shutil.copytree(tmp_path / "log", tmp_path / "killed")
     (tmp_path / "archive" / ID / "wal-000000003").unlink()
+    for path in list((tmp_path / "log").iterdir()):     # The directory stays, because a copy would begin a timeline.
+        path.unlink()
+    shutil.copytree(tmp_path / "killed", tmp_path / "log", dirs_exist_ok=True)
     if new_key != key:
-        rotate_key(server_roots(tmp_path / "killed"), provider_of(key), provider_of(new_key))
-    with opened("killed", key=new_key) as log:
+        rotate_key(server_roots(tmp_path / "log"), provider_of(key), provider_of(new_key))
+    with opened(key=new_key) as log:
         add_segments(log, 1)
     assert archived(tmp_path) == {1: [1, 2, 3, 4]}
     files = list((tmp_path / "archive" / ID / "keys").glob("*"))
@@ -281,7 +284,7 @@ def test_a_full_archive_keeps_no_partial_file(tmp_path, opened):
         disk.fail("write", 1, errno.ENOSPC, partial=10)
         wait_until(lambda: log.stats()["archive"]["last_success"])
         assert any(status == -errno.ENOSPC for _, _, status, *_ in disk.calls())
-    assert sorted(os.listdir(tmp_path / "archive" / ID)) == ["latest", "origin", "wal-000000001"]
+    assert sorted(os.listdir(tmp_path / "archive" / ID)) == ["latest", "origin", "owner", "wal-000000001"]
     assert segments_in(tmp_path / "archive" / ID) == segments_in(tmp_path / "log")
 
 

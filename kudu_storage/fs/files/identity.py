@@ -1,0 +1,28 @@
+"""Tells a directory from its copies, which have the same content and may get the same path. Read-only."""
+from __future__ import annotations
+
+import os
+import struct
+from typing import Final
+
+_STATX_BTIME: Final = 0x800
+_STATX_BYTES: Final = 256
+_MASK_AND_BIRTH: Final = struct.Struct("=I76xqI")       # stx_mask and stx_btime, as in statx(2)
+_AT_FDCWD: Final = -100
+
+
+def identity_of(path: str) -> str:
+    """Return a text that survives a rename, a change of the owner and a reboot, but not a copy. Raises OSError.
+
+    A new directory often gets the inode of one that was just removed, so the time of birth is part of it where the file
+    system has one. Device numbers change between boots. A snapshot of the whole volume has the same identity.
+    """
+    import ctypes
+
+    inode, status = os.stat(path).st_ino, ctypes.create_string_buffer(_STATX_BYTES)
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    if statx is not None and statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) == 0:
+        mask, seconds, nanoseconds = _MASK_AND_BIRTH.unpack_from(status.raw)
+        if mask & _STATX_BTIME:
+            return f"{inode:016x}-{seconds:010d}.{nanoseconds:09d}"
+    return f"{inode:016x}"

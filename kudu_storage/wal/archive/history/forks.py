@@ -1,0 +1,216 @@
+"""Decides which branches of a log count at a time, and which of them a rebuild follows.
+
+F1  Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory which has
+    all its operations, or the user's choice. For earlier times it still counts.
+F2  Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
+F3  Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
+    directory which was backed up, even if that has written nothing since.
+F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation. The
+    end of the older one is then not the log's end.
+"""
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.errors import Contradiction, InvalidArgument, MissingSegment, NotFound
+from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.wal.archive.history.branches import Branch
+from kudu_storage.wal.archive.history.choice import CHOSEN, Choice
+from kudu_storage.wal.archive.history.routes import OR_SHORT_LOG, Fit, Route, problem_at, route_of
+from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
+from kudu_storage.wal.archive.layout import temporary_name
+from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore
+from kudu_storage.wal.backup.manifest import LogEnd
+from kudu_storage.wal.report import Problem
+
+
+class History:
+    """The branches of one log, oldest first. `path` names the archive in errors. Each method raises DiskError."""
+
+    def __init__(self, timelines: Sequence[StoredTimeline], path: str) -> None:
+        self.branches: list[Branch] = []
+        for timeline in sorted(timelines, key=lambda timeline: timeline.number):
+            self.branches.append(Branch(timeline, list(self.branches)))
+        self._path = path
+
+    @property
+    def lacks_key(self) -> bool:
+        """Whether an answer so far has had to go by the numbers and file times of encrypted segments."""
+        return any(branch.timeline.lacks_key for branch in self.branches)
+
+    def branch(self, name: str) -> Branch:
+        """Return a branch by its name or its location. Raises NotFound."""
+        for branch in self.branches:
+            if name.rstrip("/") in (branch.name, str(branch.timeline.location)):
+                return branch
+        raise NotFound(f"the log has no branch {name}", path=self._path,
+                       advice="one of " + ", ".join(branch.name for branch in self.branches))
+
+    # -- which branches count ------------------------------------------------------------------------------------------
+    def current(self, until: int | None = None) -> list[Branch]:
+        """Return the branches that may be the log as of a hybrid time, or now. Several are a fork."""
+        standing = self._standing(until)
+        across_gaps = {older if until is None or until > older.end_timestamp else newer
+                       for older, newer in itertools.combinations(standing, 2)
+                       if _is_beyond(newer, older) and not newer.is_copy_of(older)}
+        return [branch for branch in standing if branch not in across_gaps]
+
+    def _standing(self, until: int | None) -> list[Branch]:
+        time = math.inf if until is None else until
+        left = self._not_ended(time)
+        dropped: set[Branch | None] = set()
+        for newer_count, newer in enumerate(left):
+            for older in left[:newer_count]:
+                if older not in dropped and newer not in dropped:
+                    dropped.add(_redundant(older, newer, time))
+        return [branch for branch in left if branch not in dropped] or self.branches
+
+    def _not_ended(self, time: float) -> list[Branch]:
+        """F1."""
+        dropped = set()
+        for count, older in enumerate(self.branches, 1):
+            later = self.branches[count:]
+            if cut := next(filter(None, (newer.truncation_of(older) for newer in later)), None):
+                dropped |= {older} if time > cut.timestamp else {newer for newer in later if cut in newer.truncations}
+        return [branch for branch in self.branches if branch not in dropped and not self._is_abandoned(branch, time)]
+
+    def _is_abandoned(self, branch: Branch, time: float) -> bool:
+        """F1. The branch from which a copy has taken over was the log until that copy began."""
+        own = branch.timeline.choice
+        for chosen in (other.timeline for other in self.branches):
+            if chosen.choice is not None and branch.last <= chosen.choice.abandoned.get(branch.name, -1) \
+                    and (own is None or own.serial < chosen.choice.serial):
+                began = min((other.timeline for other in self.branches if other.timeline is chosen
+                             or other.timeline.directory_id == chosen.directory_id != ""), key=lambda one: one.number)
+                if began.number <= branch.timeline.number or began.owner is None or time > began.owner.since:
+                    return True
+        return False
+
+    def choose(self, name: str) -> list[Branch]:
+        """Durably record that a branch is the log, and return those that are abandoned for it.
+
+        Raises NotFound, or InvalidArgument for a branch that its own directory has left.
+        """
+        chosen = self.branch(name)
+        for newer in self.branches[self.branches.index(chosen) + 1:]:
+            if newer.truncation_of(chosen) or (newer.has_directory_of(chosen) and newer.contains(chosen)):
+                raise InvalidArgument(f"the log of branch {chosen.name} has gone on in branch {newer.name}",
+                                      path=self._path, advice="choose that one, or rebuild this one with --branch")
+        others = [branch for branch in self.branches if branch is not chosen and not self._leads_to(branch, chosen)]
+        serial = max((one.timeline.choice.serial for one in self.branches if one.timeline.choice), default=0) + 1
+        choice = Choice(serial, {branch.name: branch.last for branch in others})
+        parent = chosen.timeline.location.parent
+        store = DirectoryStore(str(parent), Disk(), str(chosen.timeline.location)) if isinstance(parent, Path) \
+            else ObjectStore(parent)
+        store.replace(chosen.name, CHOSEN, temporary_name(CHOSEN, b""), choice.to_bytes())
+        store.prepare(chosen.name)
+        chosen.timeline.choice = choice
+        return others
+
+    def _leads_to(self, older: Branch, chosen: Branch) -> bool:
+        """Return whether a branch is the past of the chosen one, which other facts end."""
+        later = self.branches[self.branches.index(older) + 1:]
+        return chosen in later and not chosen.is_copy_of(older) and any(
+            newer.truncation_of(older) or (newer is chosen and _is_beyond(newer, older)) for newer in later)
+
+    # -- from a backup -------------------------------------------------------------------------------------------------
+    def routes(self, start: LogEnd) -> list[Route]:
+        """Return each way on from a backup, also along the branches that count only for earlier times."""
+        return [route for branch in self.branches if (route := route_of(branch, start, None)).fit == Fit.CONTINUES]
+
+    def route(self, start: LogEnd, until: int | None = None, branch: str | None = None) -> Route:
+        """Return the way from a backup to a hybrid time, or to the log's end. It may end early, with a problem.
+
+        Raises InvalidArgument at a fork unless `branch` names one, and NotFound for an unknown name.
+        """
+        if branch is not None:
+            return route_of(self.branch(branch), start, until)
+        if until is not None and until <= start.timestamp:      # The archive can add only COMMITs.
+            return min((route_of(one, start, until) for one in self.branches),
+                       key=lambda route: (route.fit == Fit.DIVERGES, route.fit, not route.is_of_source))
+        routes = [route_of(one, start, until) for one in self._standing(until)]
+        fitting = [route for route in routes if route.fit == Fit.CONTINUES]
+        if not fitting:
+            return self._dead_end(routes, until)
+        if not any(route.is_of_source for route in fitting):        # F3
+            first = routes.index(fitting[0])
+            fitting += [route for number, route in enumerate(routes) if route not in fitting
+                        and (route.is_of_source or (route.fit == Fit.AFTER_GAP and number < first))]
+        if any(route.is_of_source for route in fitting):
+            fitting = [route for route in fitting if route.is_of_source or not route.changes_nothing]
+        if len(fitting) > 1:
+            raise self._fork(f"{len(fitting)} histories in the archive continue this backup", fitting)
+        if self._is_unconfirmed_copy(fitting[0]):
+            raise self._fork("only another directory than the one that was backed up continues this backup", fitting)
+        return self._checked_end(fitting[0], routes, until)
+
+    def _is_unconfirmed_copy(self, route: Route) -> bool:
+        """F3. The backup may also have been taken from a snapshot, while its last writer went on."""
+        branch, start = route.branch, route.start
+        if route.is_of_source or route.changes_nothing or branch.timeline.is_surviving \
+                or not (start.directory_id and branch.timeline.directory_id):
+            return False
+        if any(other.timeline.choice and other.has_directory_of(branch) for other in self.branches):
+            return False
+        return not any((outline := branch.outline(sequence)) and outline.writer_id == start.writer_id
+                       and outline.last_index > start.last.index for sequence in (start.sequence, start.sequence + 1))
+
+    def _dead_end(self, routes: list[Route], until: int | None) -> Route:
+        """Return the route that says best why no branch which counts continues the backup."""
+        left = self._not_ended(math.inf if until is None else until)
+        best = min(reversed(routes), key=lambda route: (not route.is_of_source, route.fit, route.problem is None))
+        for other in self.branches:
+            if best.fit != Fit.AFTER_GAP and other not in left \
+                    and (route := route_of(other, best.start, until)).fit in (Fit.CONTINUES, Fit.BEHIND) \
+                    and (route.fit == Fit.CONTINUES or (route.is_of_source and not best.is_of_source)):
+                return replace(best, is_cut=False, problem=Problem(
+                    Contradiction.kind, None, None, f"the backup belongs to the abandoned branch {other}, and the log "
+                    f"has gone on in {best.branch}", f"another backup, or --branch {other.name}"))
+        return self._checked_end(best, routes, until)
+
+    def _checked_end(self, route: Route, routes: list[Route], until: int | None) -> Route:
+        """F4."""
+        own = route.branch
+        for other in routes[routes.index(route) + 1:]:
+            newer = other.branch
+            if route.problem is None and _is_beyond(newer, own) and other.fit != Fit.CONTINUES:
+                gap = MissingSegment(
+                    f"it was not archived, and {newer.timeline.location} goes on only with {segment_name(newer.first)}",
+                    advice=f"use a backup from after the gap{OR_SHORT_LOG}")
+                route = replace(route, is_cut=True, problem=problem_at(own.timeline.name_of(own.last + 1), gap))
+            elif route.problem is None and (not newer.is_copy_of(own) or newer.timeline.is_surviving) \
+                    and (until is None or until > own.end_timestamp):
+                raise self._fork("a newer history in the archive may have replaced the one of this backup",
+                                 [route, other])
+        return route
+
+    def _fork(self, what: str, routes: list[Route]) -> InvalidArgument:
+        return InvalidArgument(
+            f"{what}: {', '.join(str(route.branch) for route in routes)}"
+            f"{'; some of their segments need a key that was not given' if self.lacks_key else ''}", path=self._path,
+            advice=f"--branch or the argument branch with {' or '.join(route.branch.name for route in routes)}; "
+                   "`kudu-storage archive choose` records the choice for all later rebuilds")
+
+
+def _is_beyond(newer: Branch, older: Branch) -> bool:
+    """Return whether operations are missing between the end of one branch and the start of a newer one."""
+    if newer.begins_without_writer:
+        return newer.rewrites is None and newer.index_from(newer.first) > older.last_index > 0
+    return newer.first > older.last + 1
+
+
+def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
+    """Return the one of two branches that does not count at a time, if either (F1, F2)."""
+    timeline = newer.timeline
+    if (newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older):
+        return older
+    is_later_copy = newer.is_copy_of(older) and timeline.owner is not None and time <= timeline.owner.since
+    if newer.differs_from(older) >= time and (is_later_copy or timeline.is_surviving
+                                              or older.differs_from(newer) >= time):
+        return newer
+    return None

@@ -1,0 +1,78 @@
+"""What the segments of a log do not show: in which directory they are, and what truncations have removed.
+
+Archives and backups need both, to tell a log that was truncated from a copy that went its own way. A truncation is
+recorded after it has happened. If a crash or a full disk prevents that, they see two histories and ask.
+"""
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.errors import DiskError
+from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
+from kudu_storage.fs.files.identity import identity_of
+from kudu_storage.fs.files.layout import WALS
+from kudu_storage.fs.files.replacement import replacing
+from kudu_storage.wal.log_warnings import warn
+from kudu_storage.wal.segment_rewrite import TEMPORARY_PREFIX
+
+TRUNCATIONS_NAME: Final = ".kudu-storage.truncations"
+_TRUNCATIONS_MAX: Final = 512
+
+
+class Truncation(NamedTuple):
+    """The removal of the operations after `kept_index`, up to `last_index`, at a hybrid time.
+
+    `sequence` is the first segment that it changed, and `writer_ids` wrote that one and the later ones. The log goes on
+    with a new writer, so a writer and an index name one operation.
+    """
+
+    timestamp: int
+    kept_index: int
+    last_index: int
+    sequence: int
+    writer_ids: tuple[int, ...]
+
+    def has_removed(self, writer_id: int, index: int) -> bool:
+        return self.kept_index < index <= self.last_index and writer_id in self.writer_ids
+
+
+def truncations_of(stored: Any) -> tuple[Truncation, ...]:
+    """Convert a list from JSON."""
+    return tuple(Truncation(timestamp, kept, last, sequence, tuple(writers))
+                 for timestamp, kept, last, sequence, writers in stored)
+
+
+def directory_id(log_directory: str) -> str:
+    """Return the identity of a log's directory. Raises OSError.
+
+    For a tablet it is that of `wals`, because a starting Kudu server and a tablet copy replace the log's own.
+    """
+    parent = os.path.dirname(os.path.abspath(log_directory))
+    return identity_of(parent if os.path.basename(parent) == WALS else log_directory)
+
+
+def read_truncations(log_directory: str) -> tuple[Truncation, ...]:
+    """Return a log's latest truncations, oldest first. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        return decode_checked(Path(log_directory, TRUNCATIONS_NAME).read_bytes(), truncations_of) or ()
+    return ()
+
+
+def add_truncation(log_directory: str, truncation: Truncation, disk: Disk) -> None:
+    """Durably record a truncation. The caller has locked the log. Raises DiskError if the disk has failed."""
+    path = os.path.join(log_directory, TRUNCATIONS_NAME)
+    try:
+        data = encode_checked([*read_truncations(log_directory), truncation][-_TRUNCATIONS_MAX:])
+        with replacing(path, disk, temporary=os.path.join(log_directory, f"{TEMPORARY_PREFIX}truncations")) as fd:
+            disk.write(fd, data, 0, path)
+    except OSError as error:
+        if isinstance(error, DiskError) and error.errno == errno.EIO:
+            raise
+        warn(f"{path}: cannot record the truncation, so an archive will show it as a fork: {error}")
+    else:
+        disk.sync_dir(log_directory)
