@@ -18,6 +18,11 @@ def after_fork_in_child(hook: Callable[[], None]) -> None:
     _hooks.append(hook)
 
 
+def around_fork_in_parent(before: Callable[[], None], after: Callable[[], None]) -> None:
+    """Call both in the thread that forks, unless a host program forks without Python's hooks."""
+    os.register_at_fork(before=before, after_in_parent=after)
+
+
 def notice_fork() -> None:
     """Run the hooks if this process was forked without them."""
     if _pid != os.getpid():

@@ -1,11 +1,11 @@
 """What a log remembers of its archive. Does blocking I/O in the log's directory, and contacts no store.
 
-The record has files of its own beside the manifest, because earlier releases remove that one (wal/manifest.M3).
+The record has files of its own beside the manifest, because earlier releases remove that one.
 
-R1  It never claims more than the archive was given. It may claim less, as on a full disk.
-R2  Its segment counts only while the log has that very file, so a truncation by any release voids the claim.
-R3  A record that is corrupt still says that the log has an archive.
-R4  A gap is recorded before archiving goes on behind it, and only a reset removes it.
+E1  It never claims more than the archive was given. It may claim less, as on a full disk.
+E2  Its segment counts only while the log has that very file, so a truncation by any release voids the claim.
+E3  A record that is corrupt still says that the log has an archive.
+E4  A gap is recorded before archiving goes on behind it, and only a reset removes it.
 """
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def read_record(directory: str | os.PathLike[str]) -> ArchiveRecord | None:
         return None
     line = data.partition(b"\n")[0]
     if not line or data != _with_checksum(line):
-        return _UNKNOWN     # R3
+        return _UNKNOWN     # E3
     fields = json.loads(line)
     return ArchiveRecord(*(fields[name] for name in ArchiveRecord._fields))
 
@@ -75,7 +75,7 @@ def recorded_facts(directory: str | os.PathLike[str]) -> ArchiveFacts | None:
     with contextlib.suppress(KuduStorageError):
         if (record := read_record(directory)) is not None and record.sequence and read_gap(directory) is None:
             with open_segment(os.path.join(directory, segment_name(record.sequence))) as segment:
-                if record == ArchiveRecord.up_to(segment, record.location, record.timeline):        # R2
+                if record == ArchiveRecord.up_to(segment, record.location, record.timeline):        # E2
                     return ArchiveFacts(record.location, record.sequence)
     return None if record is None else ArchiveFacts(record.location, 0)
 

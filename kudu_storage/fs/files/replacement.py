@@ -17,7 +17,8 @@ _leftovers: dict[str, list[str]] = {}       # What a failing disk did not remove
 
 
 @contextlib.contextmanager
-def replacing(path: str, disk: Disk, *, temporary: str | None = None, durable: bool = True) -> Iterator[int]:
+def replacing(path: str, disk: Disk, *, temporary: str | None = None, durable: bool = True,
+              is_exclusive: bool = False) -> Iterator[int]:
     """Yield the descriptor of a new file, which gets the name `path` at the end of the block. Raises DiskError.
 
     After any failure, `path` is unchanged and the new file is removed. The caller makes the name durable with
@@ -25,6 +26,7 @@ def replacing(path: str, disk: Disk, *, temporary: str | None = None, durable: b
 
     Args:
         temporary: The new file's path until then. By default it is `PATH.kudutmp.XXXXXXXX`, which Kudu cleans up too.
+        is_exclusive: Fail with EEXIST instead of replacing a file. That is atomic where the file system has hard links.
     """
     directory = os.path.dirname(path)
     is_unique = temporary is None       # Any other name may soon belong to another attempt.
@@ -37,7 +39,10 @@ def replacing(path: str, disk: Disk, *, temporary: str | None = None, durable: b
                 disk.sync(descriptor, path)
         finally:
             disk.close(descriptor)
-        disk.rename(temporary, path)
+        if is_exclusive and _link(disk, temporary, path):
+            _remove(disk, temporary)
+        else:
+            disk.rename(temporary, path)
     except BaseException:
         if not _remove(disk, temporary) and is_unique:
             _leftovers.setdefault(directory, []).append(temporary)
@@ -76,6 +81,18 @@ def sync_path(path: str | os.PathLike[str]) -> None:
     except OSError as error:
         kind = "directory" if os.path.isdir(path) else "file"
         raise DiskError(f"cannot sync the {kind}: {error.strerror}", path=os.fspath(path)) from error
+
+
+def _link(disk: Disk, temporary: str, path: str) -> bool:
+    """Return False if the name is free but cannot be linked."""
+    try:
+        disk.link(temporary, path)
+    except DiskError as error:
+        if error.errno != errno.EEXIST and not os.path.lexists(path):
+            return False
+        error.errno = errno.EEXIST
+        raise
+    return True
 
 
 def _remove(disk: Disk, temporary: str) -> bool:

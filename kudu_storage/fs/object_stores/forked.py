@@ -1,12 +1,12 @@
-"""Keeps a forked child from waiting for its parent's requests to S3.
+"""Keeps a forked child from waiting for its parent's requests to an s3:// URL.
 
 Each request shares a lock of pyarrow's, which creating a file system and shutting down need alone. In a child that was
 forked during a request, no thread ever releases it.
 
-F1  A fork waits briefly for the requests in flight, and none begins meanwhile.
-F2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
-F3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
-F4  Such a child does not shut pyarrow's S3 down. The C++ destructors must not run then, so it ends when Python has.
+B1  A fork waits briefly for the requests in flight, and none begins meanwhile.
+B2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
+B3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
+B4  Such a child does not shut the AWS SDK down. The C++ destructors must not run then, so it ends when Python has.
 """
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kudu_storage.process.forks import after_fork_in_child, notice_fork
+from kudu_storage.process.forks import after_fork_in_child, around_fork_in_parent, notice_fork
 from kudu_storage.process.unpatched import original
 
 _FORK_PATIENCE_S: Final = 2.0       # from the beginning of a request, so that a silent store delays few forks
@@ -63,12 +63,12 @@ def in_flight() -> Iterator[None]:
 
 
 def keep_for_children(owner: object, file_systems: FileSystems) -> None:
-    """Apply F2 and F3 for as long as the owner lives."""
+    """Apply B2 and B3 for as long as the owner lives."""
     _open[owner] = file_systems
 
 
 def spare_for(url: str) -> FileSystems | None:
-    """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare (F3)."""
+    """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare (B3)."""
     _watch_forks()
     notice_fork()
     if not _is_stuck():
@@ -77,7 +77,7 @@ def spare_for(url: str) -> FileSystems | None:
         if one.url == url and one.spare_pid in (0, os.getpid()):
             one.spare_pid = os.getpid()
             return one
-    raise OSError("this process was forked during a request to S3, so pyarrow cannot connect in it; restart it")
+    raise OSError("this process was forked during a request to a store, so pyarrow cannot connect; restart it")
 
 
 def _is_stuck() -> bool:
@@ -88,7 +88,7 @@ def _is_stuck() -> bool:
 def _watch_forks() -> None:
     importlib.import_module("ctypes")
     atexit.register(notice_fork)        # for a fork without Python's hooks; it runs before pyarrow's function
-    os.register_at_fork(before=_before_fork, after_in_parent=lambda: _forking.discard(_thread.get_ident()))
+    around_fork_in_parent(_before_fork, lambda: _forking.discard(_thread.get_ident()))
 
 
 def _before_fork() -> None:
@@ -102,7 +102,7 @@ def _abandon_parent() -> None:
     _forking.clear()
     for one in set(_open.values()) - _inherited:
         ctypes = sys.modules["ctypes"]
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # F2, also when the interpreter ends
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # B2, also when the interpreter ends
         _inherited.add(one)
     if _is_stuck():
         atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
@@ -111,7 +111,7 @@ def _abandon_parent() -> None:
 
 
 def _skip_destructors() -> None:
-    """F4. The function that was registered last runs first, and gets the exit status."""
+    """B4. The function that was registered last runs first, and gets the exit status."""
     libc = sys.modules["ctypes"].CDLL(None)
     libc.on_exit(libc._exit, None)
 

@@ -9,7 +9,7 @@ import errno
 import fcntl
 import os
 import posixpath
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 from kudu_storage._native.base.disk import Disk
@@ -19,6 +19,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.permissions import Permissions, give_away, restrict
 from kudu_storage.fs.files.presence import is_dir, is_file
+from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.wal.archive.layout import UNFINISHED
 
@@ -119,43 +120,30 @@ class DirectoryStore:
 
     def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         path, temporary = (os.path.join(self._root, directory, one) for one in (name, temporary))
-        with self._written(temporary, lambda: [data], model):
-            self._disk.rename(temporary, path)
+        self._write(path, temporary, lambda: [data], model, is_exclusive=False)
 
     def _create(self, path: str, temporary: str, content: Content, model: Permissions | None) -> bool:
-        """Unlike a rename, a link replaces nothing. On NFS, a directory's lock does not exclude other machines."""
-        with self._written(temporary, content, model):
-            try:
-                self._disk.link(temporary, path)
-            except DiskError as error:
-                if error.errno == errno.EEXIST or os.path.lexists(path):
-                    return False
-                self._disk.rename(temporary, path)      # Some file systems have no links.
+        """On NFS, the directory's lock does not exclude other machines."""
+        try:
+            self._write(path, temporary, content, model, is_exclusive=True)
+        except DiskError as error:
+            if error.errno == errno.EEXIST:
+                return False
+            raise
         return True
 
-    @contextlib.contextmanager
-    def _written(self, temporary: str, content: Content, model: Permissions | None) -> Iterator[None]:
-        """Within the block, the temporary file is complete, checked and synced."""
+    def _write(self, path: str, temporary: str, content: Content, model: Permissions | None, *,
+               is_exclusive: bool) -> None:
         if os.path.lexists(temporary):
             self._disk.unlink(temporary)
-        fd = self._disk.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)
-        try:
-            try:
-                self._restrict(fd, model)
-                offset = 0
-                for piece in content():
-                    self._disk.write(fd, piece, offset, temporary)
-                    offset += len(piece)
-                if any(os.pread(fd, PIECE_BYTES, i * PIECE_BYTES) != piece for i, piece in enumerate(content())):
-                    raise DiskError("the copy differs from the original", path=temporary)
-                self._disk.sync(fd, temporary)
-            finally:
-                self._disk.close(fd)
-            yield
-        finally:
-            if os.path.lexists(temporary):
-                with contextlib.suppress(DiskError):
-                    self._disk.unlink(temporary)
+        with replacing(path, self._disk, temporary=temporary, is_exclusive=is_exclusive) as fd:
+            self._restrict(fd, model)
+            offset = 0
+            for piece in content():
+                self._disk.write(fd, piece, offset, temporary)
+                offset += len(piece)
+            if any(os.pread(fd, PIECE_BYTES, i * PIECE_BYTES) != piece for i, piece in enumerate(content())):
+                raise DiskError("the copy differs from the original", path=temporary)
 
     def _restrict(self, file: str | int, model: Permissions | None) -> None:
         if self._source is not None:
