@@ -37,7 +37,9 @@ class Archive(Protocol):
 
     def reset(self) -> None: ...
 
-    def leave(self) -> None: ...
+    def leave(self) -> bool:
+        """Begin to close a shared log. Returns whether the active segment must be closed, for close() to archive it."""
+        return False
 
     def finish(self) -> None: ...
 

@@ -310,9 +310,6 @@ class LogArchive(Archive):
         self._wake_waiters()
         self.hurry()
 
-    def leave(self) -> None:
-        """Call it before the writer of a shared log is closed."""
-
     def finish(self) -> None:
         """Archive all that is written, or log a warning, because the process may end without closing the log."""
         if self._is_active:
@@ -408,14 +405,14 @@ class LogArchive(Archive):
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
             functools.partial(self._local_segment, generation), claim, self._lost_number)
-        if (missing := first_missing(store, record, timeline, min(sizes))) is not None:     # A7
+        if (missing := first_missing(store, record, timeline, min(sizes), claim)) is not None:     # A7
             with self._recorder.lock:
                 self._require_generation(generation)
                 self._recorder.note_gap(missing, record)
         store.prepare(timeline.name)
         if timeline.name != record.timeline:
             timeline.note_origin(self._directory.path)
-        if shared is None and (timeline.number > 1 or self._last_success is not None):
+        if shared is None and (timeline.number > 1 or min(sizes) > 1 or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
                          "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))

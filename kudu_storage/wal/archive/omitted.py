@@ -69,4 +69,4 @@ class OmittedArchive(Archive):
     def _do_nothing(self, writer: LogWriter | None = None) -> None:
         """No segment is copied, and a truncation voids the record by itself (wal/archive_record.E2)."""
 
-    hurry = suspend = resume = leave = finish = close = _do_nothing
+    hurry = suspend = resume = finish = close = _do_nothing

@@ -80,6 +80,11 @@ class Claim:
             self._store.prepare(timeline)
         return True
 
+    def is_foreign(self, timeline: str) -> bool:
+        """Return whether a timeline is known to be another directory's."""
+        owner = parse_owner(self._read(timeline) or b"")
+        return owner is not None and owner.directory_id != self._own.directory_id
+
     def _read(self, timeline: str) -> bytes | None:
         size = self._store.sizes(timeline, [OWNER]).get(OWNER)
         return None if size is None else self._store.read(posixpath.join(timeline, OWNER), 0, size)

@@ -7,6 +7,7 @@ from __future__ import annotations
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.stores import Store
 from kudu_storage.wal.archive.timelines import Timeline
 from kudu_storage.wal.archive_record import RESET, ArchiveRecord
@@ -31,7 +32,8 @@ def require_recorded(store: Store, location: str, record: ArchiveRecord, first_s
                         advice=f"mount or restore it; to begin a new one, use {RESET}, and take a backup")
 
 
-def first_missing(store: Store, record: ArchiveRecord, chosen: Timeline, first_sequence: int) -> int | None:
+def first_missing(store: Store, record: ArchiveRecord, chosen: Timeline, first_sequence: int,
+                  claim: Claim) -> int | None:
     """Return the first segment after the recorded one that has left the log without reaching the archive."""
     parsed = parse_timeline(record.timeline)
     if parsed is None or parsed[0] != chosen.tablet_id or parsed[1] >= chosen.number:
@@ -39,7 +41,9 @@ def first_missing(store: Store, record: ArchiveRecord, chosen: Timeline, first_s
     end = record.sequence + 1
     for number in range(parsed[1], chosen.number + 1):      # An earlier release archives without recording it.
         timeline = Timeline(store, chosen.tablet_id, number, None)
-        if end < first_sequence and (timeline.has(end) or end < timeline.first_unexpired()):
+        if end >= first_sequence or (number > parsed[1] and claim.is_foreign(timeline.name)):
+            continue
+        if timeline.has(end) or end < timeline.first_unexpired():
             end = max(end, timeline.latest_sequence()) + 1
             while end < first_sequence and timeline.has(end):
                 end += 1

@@ -40,15 +40,18 @@ class AppendThread:
         self._adopt_settings()
         start_thread(self._run)
 
-    def leave(self) -> None:
-        """Close the writer, whose queue is empty. The last process closes the open segment. Raises as Log.close()."""
+    def leave(self, *, seals: bool) -> None:
+        """Close the writer, whose queue is empty. Raises as Log.close().
+
+        The last process closes the open segment, and with `seals` any does.
+        """
         files = self._files
         self._anchors.close()
         try:
             with contextlib.suppress(KuduStorageError):
                 if self._generation != files.page.tail["generation"]:       # Adopting drops the index's buffered slots.
                     self._adopt_settings()
-            self._writer.close(seal=not files.participants.has_others())
+            self._writer.close(seal=seals or not files.participants.has_others())
         finally:
             # Another process may have left meanwhile, or died within a write. At worst the next opening recovers.
             if files.participants.leave():

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra, WaitTimeout
+from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.wal.archive.layout import timeline_name
-from kudu_storage.wal.archive.log_archive import PATIENCE_S, LogArchive
+from kudu_storage.wal.archive.log_archive import LogArchive
 from kudu_storage.wal.archive_options import ArchiveOptions
 from kudu_storage.wal.options import OS, LogOptions
 from kudu_storage.wal.reader import Segment
@@ -98,17 +98,17 @@ class SharedLogArchive(LogArchive):
             self._seen = archived, time.monotonic()
         return max(super()._last_progress(), self._seen[1])
 
-    def leave(self) -> None:
+    def leave(self) -> bool:
         """The last participant closes the active segment anyway, but it may be one that no longer archives."""
         self._resign()
-        if self._is_last and self._files.participants.has_others():
-            sequence, deadline = self._progress()[0] + 1, time.monotonic() + PATIENCE_S
-            try:
-                while not self._writer.roll(sequence):
-                    if time.monotonic() >= deadline:
-                        raise WaitTimeout("another process keeps the log busy", path=self._files.path)
-            except KuduStorageError as error:
-                self._warn_of_rest(error)
+        return self._is_last
+
+    def _archive_rest(self, *, rolls: bool) -> None:
+        closed, age_s = self._progress()
+        super()._archive_rest(rolls=rolls)
+        if self._is_last and age_s is not None and self._progress()[0] == closed \
+                and not is_locked(self._directory.lock.fd, Lock.ARCHIVERS):
+            self._warn_of_rest(DiskError("the last segment could not be closed", path=self._files.path))
 
     def finish(self) -> None:
         if self._is_active:

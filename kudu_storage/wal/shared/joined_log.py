@@ -279,9 +279,7 @@ def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: S
             stack.callback(archive.close)
         if reading.writer.waiters is not None:
             stack.callback(reading.writer.waiters.close)
-        stack.callback(append_thread.leave)
-        if archive is not None:
-            archive.leave()
+        append_thread.leave(seals=archive is not None and archive.leave())
 
 
 def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:

@@ -144,6 +144,30 @@ def test_a_gap_is_an_error_until_a_reset_while_archiving_goes_on(opened, earlier
         assert error_of(log) is None and log.gc().segments
 
 
+def test_the_segments_of_a_copy_hide_no_gap():
+    with open_log() as log:
+        write(log, 1)
+    with open_log(path=shutil.copytree("log", "copy")) as log:
+        write(log, 4)
+    with as_an_earlier_release(), open_log(None) as log:
+        write(log, 3)
+        log.gc()
+    with open_log() as log, pytest.raises(DiskError, match="begins with wal-000000002"):
+        log.flush_archive()
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("turn_of", [0, 1])
+def test_closing_archives_the_rest_while_a_worker_that_has_finished_is_still_there(turn_of, caplog):
+    with open_log(shared=True) as first, open_log(shared=True) as second:
+        worker, last = (second, first) if turn_of else (first, second)
+        worker.append(b"x").wait()
+        worker._log._archive.finish()
+        assert numbers("archive") == []
+        last.close()
+        assert numbers("archive") == [1] and not caplog.text
+
+
 def test_what_an_earlier_release_has_archived_is_no_gap(opened):
     with as_an_earlier_release(), opened() as log:
         write(log, 3)
