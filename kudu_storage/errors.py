@@ -422,7 +422,7 @@ class WaitTimeout(LogError, TimeoutError):
 
 
 class RequestWithdrawn(WaitTimeout):
-    """A request to the owner of a shared directory had no effect, because a wait for it had been given up."""
+    """An append, or a request to the owner of a shared directory, had no effect, because its wait was given up."""
 
     kind = "request_withdrawn"
 

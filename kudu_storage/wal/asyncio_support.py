@@ -3,14 +3,25 @@ from __future__ import annotations
 
 import _thread
 import weakref
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeVar
 
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.background.blocking import running_loop
 
 if TYPE_CHECKING:
 
     from kudu_storage.wal.log_waiters import LoopWaiters
+
+_T = TypeVar("_T")
+
+
+async def within(timeout_s: float | None, start: Callable[[], Awaitable[_T]], what: str) -> _T:
+    """Await what `start` returns, or raise a WaitTimeout that names what it has waited for."""
+    from kudu_storage.wal import log_waiters
+
+    running_loop()
+    return await log_waiters.within(timeout_s, start(), what)
 
 
 async def sleep(seconds: float) -> None:

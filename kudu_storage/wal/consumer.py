@@ -15,7 +15,7 @@ from typing import Final, Protocol, Self
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.time_limits import limited
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
 from kudu_storage.wal.asyncio_support import sleep
@@ -93,7 +93,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
 
     async def acommit(self, entry: Entry | None = None) -> None:
         """Like `commit()`, but without blocking the event loop."""
-        await in_thread(lambda: self.commit(entry))
+        await withdrawable(lambda: self.commit(entry))
 
     def close(self) -> None:
         """Let another reader take over. This does not commit, and the log keeps the consumer's entries."""
@@ -120,7 +120,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
             for pause_s in self._pauses():
                 await sleep(pause_s)
         try:
-            follower = self._follower = self._follower or await in_thread(self._follow)
+            follower = self._follower = self._follower or await withdrawable(self._follow)
             if follower is None:
                 raise StopAsyncIteration
             return self._returned(await anext(follower))

@@ -14,8 +14,8 @@ import importlib
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.payload import payload_list
@@ -24,7 +24,7 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.openings import open_in_thread, wait_for_cancelled_openings
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.opid import OpId
@@ -39,7 +39,6 @@ from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
     KuduStorageError,
-    LogBackpressure,
     LogPoisoned,
     NoSpace,
     NotFound,
@@ -80,12 +79,13 @@ from kudu_storage.wal.options import (
     check_shared,
     check_types,
 )
+from kudu_storage.wal.queue_room import with_room
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.segment_writers import SegmentWriter
 from kudu_storage.wal.short_runs import ARCHIVE_PATIENCE_S, OPENINGS_MAX, AnchorRecord
-from kudu_storage.wal.tail_reader import LogFollower, wait_written
+from kudu_storage.wal.tail_reader import LogFollower
 
 if TYPE_CHECKING:
     from datetime import timedelta
@@ -96,10 +96,7 @@ if TYPE_CHECKING:
 __all__ = ["Log", "check_log_options"]
 
 _TABLET_ID_CHARACTERS_MAX: Final = 256
-# A wait for room looks again after this time, because entries that fail for lack of space never get written.
-_ROOM_POLL_S: Final = 0.05
 _TRUNCATION_DESCRIPTORS: Final = 4
-_T = TypeVar("_T")
 
 
 @unlisted("anchors")
@@ -222,6 +219,7 @@ class Log(LogConsumers, LogAppender):
             WaitTimeout: The timeout has expired.
         """
         place = directory_path(path)
+        wait_for_cancelled_openings(place)
         check_types(read_only=(read_only, bool))
         check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
         provider = provider_of(key)
@@ -279,19 +277,25 @@ class Log(LogConsumers, LogAppender):
 
     @classmethod
     async def aopen(cls, path: str | os.PathLike[str], **options: Any) -> Log:
-        """Like `open()`, with the same options, but without blocking the event loop."""
-        return await in_thread(lambda: cls.open(path, **options))
+        """Like `open()`, with the same options, but without blocking the event loop. If cancelled, it closes the log.
+        """
+        return await open_in_thread(path, lambda: cls.open(path, **options))
 
-    def close(self) -> None:
+    def close(self, *, timeout: float | None = None) -> None:
         """Write and sync the queued entries, write the segment's footer, and unlock the directory. Idempotent.
 
         It also archives the remaining segments, if the log has an archive. If that fails, or makes no progress for 10
         seconds, it logs a warning and leaves them to the next open.
 
+        Args:
+            timeout: Seconds to wait for another process that shares the log; None means no limit.
+
         Raises:
+            WaitTimeout: The log is closed, without the entries that were still queued.
             LogPoisoned: An earlier write or sync failed, so queued entries may not be in the log.
             NoSpace, OutOfMemory: As for `flush()`. The log is closed nevertheless.
         """
+        seconds_of(timeout)
         # Not while another thread truncates or runs log GC: it needs the directory's lock. In a child of a fork
         # that thread does not live, and may hold the mutex for ever.
         with self._mutex if os.getpid() == self._pid else contextlib.nullcontext():
@@ -362,40 +366,31 @@ class Log(LogConsumers, LogAppender):
         if not isinstance(batch, bytes):
             raise WrongType(f"a serialized batch must be bytes, not {type(batch).__name__}")
         if self._waits_for_room:
-            return self._with_room(lambda writer, body: writer.append_entries(body, replace=replace), batch)
+            return with_room(self, lambda writer: writer.append_entries(batch, replace=replace))
         return self._writer.append_entries(batch, replace=replace)
 
-    def _append_many_with_room(self, payloads: list[Any]) -> Append:
-        return self._with_room(LogWriter.append_many, payloads)
+    def _append_many_with_room(self, payloads: list[Any], timeout_s: float | None = None) -> Append:
+        return with_room(self, lambda writer: writer.append_many(payloads), timeout_s)
 
-    def _with_room(self, append: Callable[[LogWriter, _T], Append], batch: _T) -> Append:
-        while True:
-            writer = self._writer
-            with contextlib.suppress(LogBackpressure):
-                return append(writer, batch)
-            writer.hurry()
-            with contextlib.suppress(WaitTimeout):
-                wait_written(writer, writer.written_index + 1, _ROOM_POLL_S)
+    async def aappend(self, payload: Any, *, timeout: float | None = None) -> Append:
+        """Append an entry and await its token. If the queue is full, wait for room without blocking the event loop.
 
-    async def aappend(self, payload: Any) -> Append:
-        """Append an entry and await its token. If the queue is full, wait for room without blocking the event loop."""
-        return await self.aappend_many([payload])
+        Tasks get room in the order of their arrival. One that is cancelled before that appends nothing.
 
-    async def aappend_many(self, payloads: Iterable[Any]) -> Append:
+        Args:
+            timeout: Seconds to wait for room and for the acknowledgement; None means no limit.
+
+        Raises:
+            RequestWithdrawn: The timeout has expired, and nothing was appended. It is a WaitTimeout.
+            WaitTimeout: The entry is queued, and may still be acknowledged.
+        """
+        return await self.aappend_many([payload], timeout=timeout)
+
+    async def aappend_many(self, payloads: Iterable[Any], *, timeout: float | None = None) -> Append:
         """Like `aappend()`, for a batch."""
-        from kudu_storage.wal.log_waiters import written
+        from kudu_storage.wal.log_waiters import append_in_line
 
-        batch: list[Any] = payload_list(payloads)
-        while True:
-            writer = self._writer
-            try:
-                token = writer.append_many(batch)
-            except LogBackpressure:
-                writer.hurry()
-                with contextlib.suppress(WaitTimeout):
-                    await written(writer, writer.written_index + 1, _ROOM_POLL_S)
-            else:
-                return await token
+        return await append_in_line(self, payload_list(payloads), seconds_of(timeout))
 
     def flush(self, timeout: float | None = None) -> None:
         """Wait until everything appended so far is acknowledged.
@@ -407,6 +402,9 @@ class Log(LogConsumers, LogAppender):
         """
         self._writer.flush(timeout)
         self._writer.raise_if_lost()
+
+    def _flush_at_exit(self) -> None:
+        self.flush()
 
     def sync(self) -> None:
         """Sync all acknowledged entries to disk, whatever the log's durability mode.
@@ -495,8 +493,17 @@ class Log(LogConsumers, LogAppender):
 
     @property
     def last(self) -> OpId:
-        """The OpId of the last appended entry, or 0.0 for an empty log."""
+        """The OpId of the last appended entry, or 0.0 for an empty log.
+
+        A shared log first writes this process's queued entries, which have no ids until then. In an event loop, it
+        leaves them out if the holder of the log's lock is stopped, or has kept it for two seconds.
+        """
         return self._writer.last
+
+    async def alast(self, *, timeout: float | None = None) -> OpId:
+        """Like `last`, but await other processes, for at most `timeout` seconds. Raises WaitTimeout."""
+        seconds_of(timeout)
+        return self.last
 
     @property
     def durable(self) -> OpId:
@@ -905,7 +912,7 @@ def log_loss(writer: LogWriter) -> None:
     """Log a warning about lost entries, for callers that cannot raise or are already handling an exception."""
     try:
         writer.raise_if_lost()
-    except (NoSpace, OutOfMemory, LogPoisoned) as error:
+    except (NoSpace, OutOfMemory, LogPoisoned, WaitTimeout) as error:
         _warn(str(error))
 
 
@@ -920,7 +927,7 @@ def _flush_open_logs() -> None:
     for log in logs:
         try:
             if not log._closed:
-                log.flush()
+                log._flush_at_exit()
         except KuduStorageError as error:
             _warn(f"an entry that was appended may not be in the log: {error}")
     for log in logs:

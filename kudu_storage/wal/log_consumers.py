@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, LogLocked, NotYetWritten
 from kudu_storage.wal.consumer import Consumer, take_turn
@@ -51,6 +52,10 @@ class LogConsumers(ReadableLog):
                 without an error when it expires, and another loop continues where that one ended.
         """
         return Consumer(self, name, from_index, timeout)
+
+    async def aconsumer(self, name: str, *, from_index: int | None = None, timeout: float | None = None) -> Consumer:
+        """Like `consumer()`, but without blocking the event loop while the consumer is stored or looked up."""
+        return await withdrawable(lambda: self.consumer(name, from_index=from_index, timeout=timeout))
 
     def consumers(self) -> dict[str, ConsumerLag]:
         """Return the position and the lag of each consumer, by name."""

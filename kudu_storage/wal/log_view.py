@@ -16,6 +16,7 @@ from typing import Any, Final
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage.common.arguments import seconds
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.errors import (
@@ -184,7 +185,8 @@ class LogView(ReadableLog):
         self._require_open()
         self._now = _take(self._path, self._tablet_id)
 
-    def close(self) -> None:
+    def close(self, *, timeout: float | None = None) -> None:
+        seconds(timeout)
         self._closed = True
 
     # -- reading -------------------------------------------------------------------------------------------------------

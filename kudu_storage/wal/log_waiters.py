@@ -17,19 +17,23 @@ import errno
 import os
 import threading
 import weakref
-from typing import Final
+from collections.abc import Awaitable
+from typing import Any, Final, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
-from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.errors import WaitTimeout
+from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
+from kudu_storage.background.blocking import running_loop
+from kudu_storage.errors import LogBackpressure, WaitTimeout
+from kudu_storage.wal.queue_room import ROOM_POLL_S, no_room
 
+_T = TypeVar("_T")
 _POLL_S: Final = 0.01
 _NO_FD: Final = 2**31 - 1       # No descriptor has this number. For forget(), a negative one would stand for all.
 
 
 class _Binding(FutureQueue):
-    """A loop that the log notifies, and the futures that wait in it, which only the lock's holder removes."""
+    """A loop that the log notifies, and the futures that wait in it."""
 
     fd = -1
 
@@ -41,7 +45,7 @@ class _Binding(FutureQueue):
     @property
     def in_use(self) -> bool:
         """Whether a future is waiting that can still be resolved."""
-        return not self.loop.is_closed() and any(not future.done() for future in self.futures)
+        return not self.loop.is_closed() and any(not future.done() for future in self.futures.copy())
 
     def leave(self) -> None:
         """Detach from the loop, from any thread. The log must no longer write to the eventfd."""
@@ -65,7 +69,7 @@ class _Binding(FutureQueue):
             self.loop.remove_reader(self.fd)
         self.close()
         if alive:
-            resolve(self.futures)
+            resolve(self.futures.copy())
 
     def close(self) -> None:
         """Close the descriptor, once."""
@@ -131,16 +135,17 @@ class LoopWaiters(Waiters):
                 binding.leave()
 
     def _ready(self, binding: _Binding) -> None:
-        with contextlib.suppress(BlockingIOError):
-            os.eventfd_read(binding.fd)
-        with self._lock:
-            writer = self._writer
-            if writer is None:          # of a closed log end() settles all
-                return
-            if len(self._bindings) > 1 or binding is not self._binding:
-                self._settle_others(binding, writer)
-            settled = binding.take_settled()
-        self.wake(binding, settled)
+        try:
+            self.wake(binding)
+        finally:        # KeyboardInterrupt and SystemExit leave a task's step, and the loop, which may run again.
+            if binding.fd >= 0:         # A nested loop may have ended it.
+                with contextlib.suppress(BlockingIOError):
+                    os.eventfd_read(binding.fd)
+            with self._lock:
+                if self._writer is not None and (len(self._bindings) > 1 or binding is not self._binding):
+                    self._settle_others(binding, self._writer)
+            resolve(binding.take_settled())
+            self.hurry(binding)
 
     def _settle_others(self, own: _Binding, writer: LogWriter) -> None:
         """Pass the notification on to the other loops (E1). The caller holds the lock."""
@@ -149,7 +154,7 @@ class LoopWaiters(Waiters):
         for binding in list(self._bindings.values()):
             if binding is not own and (settled := binding.take_settled()):
                 with contextlib.suppress(RuntimeError):     # It was closed this moment.
-                    binding.loop.call_soon_threadsafe(self.wake, binding, settled)
+                    binding.loop.call_soon_threadsafe(resolve, settled)
 
     def close(self) -> None:
         """Release the loops and the eventfd. The writer is closed, so every token has succeeded or failed.
@@ -246,5 +251,58 @@ def _is_pending(writer: LogWriter, index: int) -> bool:
         writer.forget(_NO_FD)
 
 
+# The tasks that wait for room, by the ids of their loop and their log. Only the first of them tries to append.
+_lines: dict[tuple[int, int], tuple[asyncio.Lock, set[object]]] = {}
+
+
+async def append_in_line(log: LogAppender, batch: list[Any], timeout_s: float | None) -> Append:
+    """Append after the tasks that are waiting for room, and await the token."""
+    key, token = (id(running_loop()), id(log)), None
+    if key not in _lines:
+        with contextlib.suppress(LogBackpressure):
+            token = log._writer.append_many(batch)
+    if token is not None and timeout_s is None:
+        return await token
+    try:
+        async with asyncio.timeout(timeout_s):
+            token = token or await _append_with_room(key, log, batch)
+            return await token
+    except TimeoutError:
+        if token is None:
+            raise no_room(log._writer, timeout_s) from None
+        raise WaitTimeout(f"the entries are not acknowledged after {timeout_s:g} s", path=log._writer.path,
+                          intact="they may still be acknowledged, but not after later ones") from None
+
+
+async def _append_with_room(key: tuple[int, int], log: LogAppender, batch: list[Any]) -> Append:
+    turn, members = _lines.setdefault(key, (asyncio.Lock(), set()))
+    members.add(member := object())
+    try:
+        async with turn:
+            while True:
+                writer = log._writer
+                index = writer.written_index
+                with contextlib.suppress(LogBackpressure):
+                    return writer.append_many(batch)
+                writer.hurry()
+                with contextlib.suppress(WaitTimeout):
+                    await written(writer, index + 1, ROOM_POLL_S)
+    finally:
+        members.remove(member)
+        if not members:
+            del _lines[key]
+
+
+async def within(timeout_s: float | None, work: Awaitable[_T], what: str) -> _T:
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await work
+    except WaitTimeout:
+        raise
+    except TimeoutError:
+        raise WaitTimeout(f"waited {timeout_s:g} s for {what}") from None
+
+
 async def sleep(seconds: float) -> None:
+    running_loop()
     await asyncio.sleep(seconds)

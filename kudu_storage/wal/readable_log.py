@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import close_in_thread, withdrawable
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten
@@ -25,7 +25,7 @@ class ReadableLog:
     _closed: bool
 
     # -- of its kind ---------------------------------------------------------------------------------------------------
-    def close(self) -> None:
+    def close(self, *, timeout: float | None = None) -> None:
         """Close the log's files. Idempotent."""
         raise NotImplementedError
 
@@ -110,7 +110,7 @@ class ReadableLog:
 
     async def abackup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
         """Like `backup()`, but without blocking the event loop. `progress` is called in another thread."""
-        return await in_thread(lambda: self.backup(path, progress=progress))
+        return await withdrawable(lambda: self.backup(path, progress=progress))
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
@@ -162,7 +162,22 @@ class ReadableLog:
                         trace: TracebackType | None) -> None:
         if kind is not None:
             self._note_exception()
-        await in_thread(self.close)
+        await close_in_thread(lambda: self._close_for_task(None, is_quiet=kind is not None))
+
+    async def aclose(self, *, timeout: float | None = None) -> None:
+        """Like `close()`, but without blocking the event loop. The log is closed even if the call is cancelled.
+
+        It waits only one second for another process after a cancellation, or if the tasks that awaited the queued
+        entries were all cancelled. The end of an `async with` block does the same.
+        """
+        await close_in_thread(lambda: self._close_for_task(timeout, is_quiet=False))
+
+    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+        """With `is_quiet`, dropped entries are only logged, so that they do not mask another exception."""
+        if timeout is None:     # A program's subclass may not have the argument.
+            self.close()
+        else:
+            self.close(timeout=timeout)
 
     def _note_exception(self) -> None:
         """Handle an exception in the `with` block.

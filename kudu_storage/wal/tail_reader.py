@@ -3,23 +3,27 @@
 F1  Entries arrive once and in order. A reader that received an entry which has since been truncated or replaced gets an
     error, and never an entry from another history.
 F2  Between two entries a reader holds nothing but its log, so it can be dropped anywhere, even by a cancelled task.
-F3  An event loop never waits for the disk here: entries that are not cached are read in its executor.
+F3  An event loop never waits for the disk here: entries that are not cached are read in its executor. Nor does it
+    wait for a thread or a process that is changing the files.
 
 May not touch: files, except to read them.
 """
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from kudu_storage._native.base.step_lock import may_yield
+from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.blocking import in_thread, running_loop
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
 from kudu_storage.process.event_waiter import EventWaiter
 from kudu_storage.wal.abandoned import waiting_thread
@@ -33,6 +37,7 @@ _PART_BYTES: Final = 64 << 10
 # How long an abandoned thread may delay its program's exit.
 _SLICE_S: Final = 0.25
 _POLL_S: Final = 0.01
+_T = TypeVar("_T")
 
 
 class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
@@ -64,10 +69,10 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         return self
 
     # -- both ----------------------------------------------------------------------------------------------------------
-    def _begin(self, log: Log) -> None:
+    def _beginning(self, log: Log) -> tuple[int, int]:
+        """Return the number of truncations so far, and the first index. Later truncations are noticed."""
         log._require_open()
-        self._truncations = log._reading.truncations.count      # so far: later ones are noticed
-        self._index = log._start(self._from_index, log._writer.written_index)
+        return log._reading.truncations.count, log._start(self._from_index, log._writer.written_index)
 
     def _is_there(self, log: Log) -> bool:
         """Whether the next entry is acknowledged.
@@ -83,9 +88,9 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     def _view_of(self, log: Log) -> View:
         return log._view
 
-    def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:
+    def _entries(self, log: Log) -> Iterator[Entry]:
         self._source = log._reading.source(self._view_of(log), self._truncations)
-        return EntryIterator(self._source, self._index, log._writer.written_index, max_bytes)
+        return EntryIterator(self._source, self._index, log._writer.written_index, None)
 
     def _drop_entries(self) -> None:
         """Their source may have gone on after a truncation above the entries that were returned until then."""
@@ -133,7 +138,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             if log is None:
                 raise StopIteration
             if self._index == 0:
-                self._begin(log)
+                self._truncations, self._index = self._beginning(log)
             if self._is_there(log):
                 self._now = self._entries(log)
             elif not self._wait(log):
@@ -167,6 +172,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         try:
             while True:
                 if self._pacer.is_due():
+                    running_loop()
                     await self._pacer.pause()
                 log = self._log
                 if log is None:
@@ -178,7 +184,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
                         return entry
                     self._part.clear()
                 if self._index == 0:
-                    self._begin(log)
+                    self._truncations, self._index = await self._read(log, self._beginning, is_quick=True)
                 if self._is_there(log):
                     await self._read_part(log)
                 elif not await self._await_next(log):
@@ -187,14 +193,31 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             self._busy = False
 
     async def _read_part(self, log: Log) -> None:
-        entries, self._source = self._entries(log, _PART_BYTES), None
+        def read(log: Log) -> list[Entry]:      # all or none: what fails halfway may have been replaced
+            source = log._reading.source(self._view_of(log), truncation_count)
+            return list(EntryIterator(source, index, log._writer.written_index, _PART_BYTES))
+
+        index, truncation_count = self._index, self._truncations
         try:
-            if log._writer.cached(self._index) is not None:
-                self._part.extend(list(entries))        # all or none: what fails halfway may have been replaced
-            else:
-                self._part.extend(await in_thread(lambda: list(entries)))
+            self._part.extend(await self._read(log, read, is_quick=log._writer.cached(index) is not None))
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
+
+    async def _read(self, log: Log, read: Callable[[Log], _T], *, is_quick: bool) -> _T:
+        """Call a function that changes nothing: in the loop's thread if it is quick and would not wait (F3)."""
+        log._require_open()
+        if is_quick and not log._writer.awaits_recovery:
+            with uninterrupted:
+                if log._mutex.acquire(blocking=False):
+                    try:
+                        with contextlib.suppress(WaitTimeout), given_up_when(lambda: True):
+                            return read(log)
+                    finally:
+                        log._mutex.release()
+        return await self._read_in_thread(log, read)
+
+    async def _read_in_thread(self, log: Log, read: Callable[[Log], _T]) -> _T:
+        return await in_thread(read, log)
 
     async def _await_next(self, log: Log) -> bool:
         """Await the next entry. Returns False after the timeout, or if the log is closed."""

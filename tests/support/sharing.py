@@ -7,6 +7,7 @@ import threading
 import kudu_storage.client as kudu
 from kudu_storage.embedded.shared._wire import take_messages
 from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.guest_server import GuestServer
 from kudu_storage.embedded.shared.messages import ERROR, RESULT
 
 
@@ -56,3 +57,13 @@ def responses_lost(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(Connection, "send", send_or_lose)
         yield was_lost
+
+
+@contextlib.contextmanager
+def owner_stopped(monkeypatch):
+    start, continues = GuestServer._start, threading.Event()
+    monkeypatch.setattr(GuestServer, "_start", lambda *arguments: continues.wait() and start(*arguments))
+    try:
+        yield
+    finally:
+        continues.set()

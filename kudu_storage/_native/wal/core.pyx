@@ -55,6 +55,9 @@ from kudu_storage._native.wal.state cimport (
 )
 from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
 
+cdef extern from "<errno.h>":
+    enum: ECANCELED
+
 cdef enum:
     GROUP_BYTES_MAX = 4 << 20
     LINGER_BYTES = 256 << 10            # this much queued is worth a group of its own
@@ -831,7 +834,7 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
     while core.pumping or (core.queue_first != NULL and core.poison_errno == 0):
         if not core.pumping:
             if _is_shared(core):        # Its caller has waited for the queue, which another process can hold up for ever.
-                _poison(core, EAGAIN, b"the log was closed")
+                _poison(core, ECANCELED, b"the log was closed")
             else:
                 _pump(core, INT64_MAX)
             continue

@@ -2,16 +2,27 @@
 
 A future says only that its token is settled. The awaiting task then asks the token how, and raises its error.
 F1  While a queue has futures, the writer is armed for the first one's token, or has already signalled the eventfd.
+F2  A task that is woken directly may run its loop again, as with nest_asyncio. That loop then calls the same reader, which
+    wakes the remaining tasks: the eventfd is read only afterwards, and the reader's context is not entered meanwhile.
 """
 cimport cython
+from cpython.ref cimport PyObject
 
 from kudu_storage._native.wal.core cimport TOKEN_PENDING
 from kudu_storage._native.wal.writer cimport Append, LogWriter
 
 from asyncio import CancelledError, InvalidStateError, get_running_loop
+from collections import deque
 from contextvars import copy_context
 
 from kudu_storage.errors import LogClosed
+
+cdef extern from "Python.h":
+    ctypedef struct PyThreadState:
+        PyObject* context
+    PyThreadState* PyThreadState_Get()
+    int PyContext_Enter(object context) except -1
+    int PyContext_Exit(object context) except -1
 
 
 @cython.final
@@ -78,22 +89,26 @@ cdef class TokenFuture:
 cdef class FutureQueue:
     """The futures that wait in one event loop, in the order in which they were awaited."""
     cdef readonly object loop
-    cdef readonly list futures
+    cdef readonly object futures
     cdef bint will_hurry            # Waiters.hurry() is scheduled, or wake() is running.
     cdef bint has_new_futures       # since the writer was last told to hurry
 
     def __init__(self, loop):
         self.loop = loop
-        self.futures = []
+        self.futures = deque()
 
     def take_settled(self):
         """Remove and return the futures of the settled tokens at the front, and arm the writer for the next token."""
-        cdef Py_ssize_t count = 0
-        while count < len(self.futures) and (<TokenFuture?> self.futures[count]).token._state(arms=True) != TOKEN_PENDING:
-            count += 1
-        settled = self.futures[:count]
-        del self.futures[:count]
+        settled = []
+        while (future := self.take_one(True)) is not None:
+            settled.append(future)
         return settled
+
+    cdef TokenFuture take_one(self, bint arms):
+        """Any thread may call it, because nothing here releases the GIL."""
+        if self.futures and (<TokenFuture?> self.futures[0]).token._state(arms) != TOKEN_PENDING:
+            return self.futures.popleft()
+        return None
 
 
 cdef class Waiters:
@@ -135,20 +150,34 @@ cdef class Waiters:
         if is_needed and self._writer is not None and not self._writer.is_foreign():
             self._writer.hurry()
 
-    def wake(self, FutureQueue queue not None, list futures not None):
-        """Run the next step of each future's task, and start the group of those that append again.
+    def wake(self, FutureQueue queue not None):
+        """Run the next step of each task whose token is settled, in the order and the contexts that the loop would use.
 
-        Call it from a callback of the queue's loop. The tasks run in the order and the contexts that it would give them.
+        Call it from a callback of the queue's loop. Then call take_settled() and hurry(), also after an exception.
         """
+        cdef TokenFuture future
         queue.will_hurry = True
-        remaining = iter(futures)
+        context = _leave_context()      # F2
         try:
-            for future in remaining:
-                (<TokenFuture?> future).resolve(True)
+            for _ in range(len(queue.futures)):
+                if (future := queue.take_one(False)) is None:
+                    break
+                future.resolve(True)
         finally:
-            # KeyboardInterrupt and SystemExit leave a task's step, and the loop. The other tasks go on when it runs again.
-            self.hurry(queue)
-            resolve(remaining)
+            if context is not None:
+                PyContext_Enter(context)
+
+
+cdef object _leave_context():
+    """Leave and return the context in which the loop runs the current callback, if it has entered one."""
+    if PyThreadState_Get().context == NULL:
+        return None
+    context = <object> PyThreadState_Get().context
+    try:
+        PyContext_Exit(context)
+    except RuntimeError:        # It is the thread's own.
+        return None
+    return context
 
 
 def resolve(futures):

@@ -1,5 +1,5 @@
 from kudu_storage._native.wal.page import SharedPage
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal.writer import Append, LogWriter
 
 class SharedWriter(LogWriter):
     """The writer of one process of a shared log. Call `share()` first, and then `serve()` in a thread.
@@ -23,8 +23,22 @@ class SharedWriter(LogWriter):
         """Close the segment that this process wrote last, if the log has left it. Log GC can then free its space."""
     def request_sync(self) -> None:
         """Queue a sync of what any process has written, if there is something to sync."""
-    def wait_for_queue(self, *, refuses_more: bool = False) -> None:
-        """Wait until what is queued now has succeeded or failed. A failure is left for `flush()` to raise."""
+    def wait_for_queue(self, timeout_s: float | None = None, *, refuses_more: bool = False) -> bool:
+        """Return whether what is queued now has succeeded or failed in time. `flush()` raises a failure later."""
+    def token_of_queue(self) -> Append:
+        """Return a token that is settled with the last batch that is queued now."""
+    def wait_for_last(self) -> None:
+        """Like `wait_for_queue()`, but an event loop does not wait for a process that is stopped or keeps the lock."""
+    def wait_for_ids(self, token: Append) -> None:
+        """In an event loop, wait until the token is settled, or raise WaitTimeout if the lock's holder is stopped."""
+    def note_given_up(self, token: Append) -> None:
+        """Record that a task was cancelled while it awaited the token."""
+    @property
+    def is_queue_given_up(self) -> bool:
+        """Whether that is so for all batches in the queue."""
+    @property
+    def is_held_up(self) -> bool:
+        """Whether the queue waits for another process or for a recovery, and not for its own write."""
     @property
     def is_closed(self) -> bool: ...
     @property

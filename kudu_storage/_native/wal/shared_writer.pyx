@@ -17,21 +17,28 @@ import time
 
 from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.errors import LogBackpressure, LogClosed
+from kudu_storage.background.blocking import current_loop
+from kudu_storage.errors import LogBackpressure, LogClosed, WaitTimeout
 from kudu_storage.process.event_waiter import EventWaiter
+from kudu_storage.process.process_state import is_stopped
 
 cdef double POLL_S = 0.01
+cdef int64_t STOPPED_US = 250000        # A profiler or a tracer stops a process for less.
+cdef double LAST_PATIENCE_S = 2         # A process in a paused container does not show as stopped.
 
 
 cdef class SharedWriter(LogWriter):
     cdef SharedPage page
+    cdef set given_up               # the serials of batches whose awaiting tasks were cancelled
+    cdef int64_t stopped_since_us   # when the lock's holder was first seen stopped, or 0
+    cdef int64_t stopped_at         # the page's `published` at that time
 
     def share(self, SharedPage page not None, int lock_fd, Py_ssize_t participant_count_offset, int participant_number):
         self.core.sharing.participant_count = page._cell(participant_count_offset)
         self.core.sharing.lock_fd, self.core.sharing.pid = lock_fd, os.getpid()
         self.core.sharing.wake_bit = 2u << (participant_number % 31)
         self.page, self.core.sharing.page = page, page.page
-        self.compresses_here = False
+        self.compresses_here, self.given_up = False, set()
 
     def adopt(self, int64_t generation, bytes header_after not None, int codec, int64_t segment_bytes, uint64_t writer_id):
         cdef size_t size = <size_t> len(header_after)
@@ -117,19 +124,73 @@ cdef class SharedWriter(LogWriter):
         pthread_mutex_unlock(&self.core.mutex)
         return state
 
-    def wait_for_queue(self, *, bint refuses_more=False):
+    def wait_for_queue(self, timeout_s=None, *, bint refuses_more=False):
         cdef Append token
         if self.closed or self.is_foreign():
-            return
+            return True
         if refuses_more:
             pthread_mutex_lock(&self.core.mutex)
             self.core.closing = True
             pthread_mutex_unlock(&self.core.mutex)
         token = self._token_of_queue()
         if refuses_more:        # A finalizer must not yield.
-            LogWriter._wait(self, token.epoch, token.serial, 0, None)
-        elif self._state_of(token.epoch, token.serial) == TOKEN_PENDING:
-            self._wait(token.epoch, token.serial, 0, None)
+            return LogWriter._wait(self, token.epoch, token.serial, 0, timeout_s) != TOKEN_PENDING
+        return token._state() != TOKEN_PENDING or self._wait(token.epoch, token.serial, 0, timeout_s) != TOKEN_PENDING
+
+    def token_of_queue(self):
+        self._check_usable()
+        return self._token_of_queue()
+
+    # -- properties that are read in an event loop -----------------------------------------------------------------
+    def wait_for_last(self):
+        if self.closed or self.is_foreign() or current_loop() is None:
+            self.wait_for_queue()
+            return
+        cdef Append token = self._token_of_queue()
+        while token._state() == TOKEN_PENDING and self.blocked_s < LAST_PATIENCE_S and not self._is_holder_stopped():
+            self._wait(token.epoch, token.serial, 0, POLL_S)
+
+    def wait_for_ids(self, Append token not None):
+        while token._state() == TOKEN_PENDING and current_loop() is not None:
+            if self._is_holder_stopped():
+                raise WaitTimeout("the entries have no ids yet, and waiting would block the event loop, because the process "
+                                  "that holds the log's lock is stopped", path=self.path, intact="they are still queued",
+                                  advice="await the token first")
+            self._wait(token.epoch, token.serial, 0, POLL_S)
+
+    cdef bint _is_holder_stopped(self) except -1:
+        cdef int64_t pid = kudu_load(&self.page.page.holder_pid), published = kudu_load(&self.page.page.published)
+        # A process that was stopped right after it took the lock has not stored its id.
+        if not (self.is_held_up and is_stopped(pid) if pid else self.blocked_s):
+            self.stopped_since_us = 0
+            return False
+        if self.stopped_since_us == 0 or self.stopped_at != published:
+            self.stopped_since_us, self.stopped_at = monotonic_us(), published
+        return monotonic_us() - self.stopped_since_us >= STOPPED_US
+
+    # -- appends that no task waits for any more -------------------------------------------------------------------
+    def note_given_up(self, Append token not None):
+        if self.is_foreign():
+            return
+        self.given_up.add(token.serial)
+        queued = self._queued_serials()
+        if len(self.given_up) > 2 * len(queued):
+            self.given_up.intersection_update(queued)
+
+    @property
+    def is_queue_given_up(self):
+        return self.given_up.issuperset(self._queued_serials())
+
+    cdef object _queued_serials(self):
+        pthread_mutex_lock(&self.core.mutex)
+        cdef int64_t end = self.core.next_serial
+        cdef int64_t first = end if self.core.queue_first == NULL else self.core.queue_first.serial
+        pthread_mutex_unlock(&self.core.mutex)
+        return range(first, end)
+
+    @property
+    def is_held_up(self):
+        return self.blocked_s > 0 or self.core.sharing.needs_append_thread
 
     @property
     def awaits_recovery(self):

@@ -1,5 +1,5 @@
 from collections.abc import Callable, Generator, Iterable
-from typing import Any, final
+from typing import Any, NoReturn, final
 
 from typing_extensions import Buffer
 
@@ -32,6 +32,8 @@ class Append:
     @property
     def done(self) -> bool:
         """Whether the entries are as durable as the log's `durability` requires. Raises if the append failed."""
+    def add_done_callback(self, callback: object, *, context: object = None) -> NoReturn:
+        """Raises WrongType. `asyncio.wait()` calls it, and needs `asyncio.ensure_future(token)` instead."""
     def wait(self, timeout: float | None = None) -> Append:
         """Block until the entries are acknowledged, and return this token.
 
@@ -50,10 +52,15 @@ class LogAppender:
     _waits_for_room: bool
     _joined: Any
     def _append_without_writer(self, payloads: list[Any]) -> Append: ...
-    def append(self, payload: Buffer) -> Append:
-        """Queue one entry and return its token at once, without waiting for the disk."""
-    def append_many(self, payloads: Iterable[Buffer] | Buffer) -> Append:
-        """Queue several entries as one batch, which is acknowledged as a unit.
+    def append(self, payload: Buffer, *, timeout: float | None = None) -> Append:
+        """Queue one entry and return its token at once, without waiting for the disk.
+
+        Args:
+            timeout: Seconds to wait if the queue is full, whatever `when_full` says. Then it raises RequestWithdrawn,
+                which is a WaitTimeout, and has appended nothing.
+        """
+    def append_many(self, payloads: Iterable[Buffer] | Buffer, *, timeout: float | None = None) -> Append:
+        """Queue several entries as one batch, which is acknowledged as a unit. `timeout` is as for `append()`.
 
         `payloads` may also be a two-dimensional buffer, such as a NumPy array, with an entry in each row.
         """

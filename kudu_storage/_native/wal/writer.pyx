@@ -51,12 +51,16 @@ from kudu_storage.common import arguments as _arguments
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
-    BadFormat, InvalidArgument, LogBackpressure, LogClosed, LogPoisoned, NoSpace, OutOfMemory, WaitTimeout,
+    BadFormat, InvalidArgument, LogBackpressure, LogClosed, LogPoisoned, NoSpace, OutOfMemory, RequestWithdrawn, Unsupported,
+    WaitTimeout, WrongType,
 )
 
 cdef extern from "Python.h":
     ctypedef struct PyListObject:
         PyObject** ob_item
+
+cdef extern from "<errno.h>":
+    enum: ECANCELED
 
 cdef enum:
     WAIT_SLICE_US = 100000          # how long a wait may hold up Ctrl-C
@@ -84,24 +88,24 @@ cdef class Append:
     @property
     def first(self):
         """OpId of the first entry."""
-        return OpId(self._numbered()._first_term, self._first_index)
+        return OpId(_with_ids(self)._first_term, self._first_index)
 
     @property
     def last(self):
         """OpId of the last entry."""
-        return OpId(self._numbered()._term, self._last_index)
+        return OpId(_with_ids(self)._term, self._last_index)
 
     @property
     def first_index(self):
-        return self._numbered()._first_index
+        return _with_ids(self)._first_index
 
     @property
     def last_index(self):
-        return self._numbered()._last_index
+        return _with_ids(self)._last_index
 
     @property
     def term(self):
-        return self._numbered()._term
+        return _with_ids(self)._term
 
     @property
     def done(self):
@@ -138,10 +142,23 @@ cdef class Append:
                     raise
                 # The entries are queued, so an error would mislead the caller. Without an eventfd, the task polls.
                 yield from sys.modules["asyncio"].sleep(AWAIT_POLL_MS / 1000.0).__await__()
+            except RuntimeError:
+                if sys.modules["asyncio"]._get_running_loop() is not None:
+                    raise
+                yield from _trio().to_thread.run_sync(_wait_briefly, self, abandon_on_cancel=True).__await__()
             else:
                 if future is not None:
-                    yield future
+                    try:
+                        yield future
+                    except BaseException:
+                        if self.ids != NULL:
+                            self.writer.note_given_up(self)
+                        raise
         return self
+
+    def add_done_callback(self, callback, *, context=None):
+        raise WrongType("a token is awaitable, but it is not a future, which asyncio.wait() needs",
+                        advice="asyncio.gather(*tokens), or asyncio.wait(map(asyncio.ensure_future, tokens))")
 
     cdef int _state(self, bint arms=False) except -1:
         """With `arms`, the writer of a pending token signals the eventfd when the next group ends."""
@@ -196,6 +213,26 @@ cdef class Append:
         if self.ids != NULL and (self._state() != TOKEN_DONE or self.ids.is_refused):
             return "<Append, not acknowledged>"
         return f"<Append {self.first}..{self.last}>"
+
+
+cdef inline Append _with_ids(Append token):
+    if token.ids != NULL:
+        token.writer.wait_for_ids(token)
+    return token._numbered()
+
+
+cdef object _trio():
+    try:
+        sys.modules["trio"].lowlevel.current_task()
+    except (KeyError, RuntimeError):
+        raise Unsupported("a token can be awaited only in a task of asyncio or trio", intact="its entries are queued",
+                          advice="token.wait()") from None
+    return sys.modules["trio"]
+
+
+def _wait_briefly(Append token):
+    """The thread of a task that trio has cancelled ends soon."""
+    token.writer._wait(token.epoch, token.serial, 0, WAIT_SLICE_US / 1e6)
 
 
 cdef object _no_token():
@@ -874,6 +911,9 @@ cdef class LogWriter:
                               advice=f"close files or raise their limit (ulimit -n), and {advice}")
             failure.errno = error
             return failure
+        if error == ECANCELED:
+            return RequestWithdrawn(f"the log was closed without {what}, because another process held its lock",
+                                    path=self.path, intact=intact, advice=advice)
         if error == EILSEQ:
             return LogPoisoned(f"cannot write {what}: the shared log is corrupt", path=self.path,
                                advice="kudu-storage wal verify DIR, which says what is lost")
@@ -1112,13 +1152,15 @@ cdef class LogAppender:
     cdef public bint _waits_for_room        # if the queue is full; the subclass has _append_many_with_room()
     cdef public LogAppender _joined          # of a shared log, which has no writer: the log that this process has joined
 
-    def append(self, payload):
+    def append(self, payload, *, timeout=None):
         """Queue one opaque entry. Returns at once a token: `.wait(timeout=)`, or await it.
 
         Raises:
             LogBackpressure, LogPoisoned, LogClosed, InvalidArgument.
         """
         cdef LogWriter writer = _writer_of(self)
+        if timeout is not None:
+            return self._append_many_with_room([payload], seconds_of(timeout))
         if writer is None:
             return self._append_without_writer([payload])
         if self._waits_for_room:
@@ -1129,10 +1171,12 @@ cdef class LogAppender:
             return self._append_many_with_room([payload])
         return writer.append_one(payload)
 
-    def append_many(self, payloads):
+    def append_many(self, payloads, *, timeout=None):
         """Queue opaque entries as one batch, acknowledged together. As append()."""
         cdef Py_buffer view
         cdef LogWriter writer = _writer_of(self)
+        if timeout is not None:
+            return self._append_many_with_room(payload_list(payloads), seconds_of(timeout))
         if type(payloads) is not list and writer is not None and get_rows(payloads, &view):
             try:
                 return writer.append_rows(&view)

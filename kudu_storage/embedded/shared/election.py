@@ -11,13 +11,16 @@ from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Connection
 from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
-from kudu_storage.embedded.shared.owner import Owner
+from kudu_storage.embedded.shared.owner import Owner, is_listening
 from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
+from kudu_storage.process.process_state import is_stopped
 from kudu_storage.wal.shared.participants import status_of
 
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
+_REFUSALS_MAX: Final = 100          # They take five seconds, and an owner restores a removed socket within three.
 _S = TypeVar("_S", bound=Service)
 
 
@@ -41,6 +44,7 @@ class Election(Generic[_S]):
         self._lock = new_lock()     # Guards the next two.
         self._owner: Owner | None = None
         self._is_closed = False
+        self._refusal: str | None = None        # why the last greeting has failed, unless the owner is only busy
 
     def connect(self, check: Callable[[], None], *, may_be_local: bool, patience_s: float = 0) -> Connection | None:
         """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner.
@@ -50,6 +54,7 @@ class Election(Generic[_S]):
             patience_s: For how long failures are retried.
         """
         pause_s, until = _POLL_FIRST_S, time.monotonic() + patience_s
+        refusal_count = 0
         while True:
             try:
                 if self._owner is not None:
@@ -67,6 +72,10 @@ class Election(Generic[_S]):
             except OSError as error:
                 if time.monotonic() >= until:
                     raise DiskError(f"cannot share the directory: {error.strerror}", path=self._directory) from error
+            refusal_count = refusal_count + 1 if self._refusal and is_listening(self._directory) else 0
+            if refusal_count >= _REFUSALS_MAX:
+                self._require_stopped_owner()
+                refusal_count = 0
             check()
             sleep(pause_s)
             pause_s = doubled_s(pause_s, _POLL_MAX_S)
@@ -79,8 +88,23 @@ class Election(Generic[_S]):
             if owner is not None:
                 owner.close(service, left_by)
 
+    def _require_stopped_owner(self) -> None:
+        """Only that explains why an owner which listens cannot be reached for so long."""
+        if (pid := owner_pid(self._directory)) is None or not is_stopped(pid):
+            raise DiskError(f"the owner of the shared directory{f', process {pid},' if pid else ''} accepts guests, "
+                            f"but this process cannot use its socket: {self._refusal}", path=self._directory,
+                            advice="a sandbox that may use the directory's Unix socket, or read_only=True")
+
     def _greet(self, check: Callable[[], None]) -> Connection | None:
-        if self._is_closed or (sock := sockets.connect(self._directory)) is None:
+        self._refusal = None
+        if self._is_closed:
+            return None
+        try:
+            sock = sockets.connect_or_raise(self._directory)
+        except BlockingIOError:     # The owner's backlog is full.
+            return None
+        except (FileNotFoundError, ConnectionError) as error:
+            self._refusal = error.strerror or type(error).__name__
             return None
         connection = Connection(sock)
         try:
@@ -101,6 +125,7 @@ class Election(Generic[_S]):
             connection.close()
             raise
         connection.close()
+        self._refusal = "the connection ends without a response"
         return None
 
     def _elect(self) -> bool:

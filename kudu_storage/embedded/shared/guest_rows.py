@@ -1,21 +1,24 @@
 """What a guest knows of a tablet that another process owns. It stands in for TabletRows in sessions and scanners."""
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.blocking import current_loop
 from kudu_storage.embedded.shared.link import Link
 from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService
-from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.cell_text import key_value
 from kudu_storage.schema.schema import Schema
 
 _PLAIN_TYPES = frozenset({int, str, bytes})
+_LOOP_PATIENCE_S = 0.5
 _T = TypeVar("_T")
 
 
@@ -34,6 +37,7 @@ class GuestRows:
         self.tablet_id = description.tablet_id
         self.cell_bytes_max = cell_bytes_max
         self.description = description
+        self._has_loop_waited = False
         self._empty: tuple[Schema, RowBatch] | None = None      # for the schema that was used last
         self._pickled: tuple[Schema, bytes] | None = None
         self._keys: tuple[Schema, KeyEncoder] | None = None
@@ -55,16 +59,22 @@ class GuestRows:
 
     @property
     def schema(self) -> Schema:
-        """It waits for the owner only in a forked child that has not connected yet."""
+        """It waits for the owner only in a forked child that has not connected yet, and an event loop only once."""
         if (sent := self.link.description) is None:
-            return (self.description if self.closed else self.describe()).schema
+            if not self.closed and current_loop() is None:
+                self.describe()
+            elif not self.closed and not self._has_loop_waited:
+                self._has_loop_waited = True
+                with contextlib.suppress(WaitTimeout):
+                    self.describe(_LOOP_PATIENCE_S)
+            return self.description.schema
         if sent[0] > self.description.version:
             self.description = Description(*sent)
         return self.description.schema
 
-    def describe(self) -> Description:
+    def describe(self, timeout_s: float | None = None) -> Description:
         """Ask the owner for the current description."""
-        if (changed := self.link.call("describe", self.description.version)) is not None:
+        if (changed := self.link.call("describe", self.description.version, timeout=timeout_s)) is not None:
             self.description = Description(*changed)
         return self.description
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage.background.blocking import running_loop
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.call import Call
@@ -81,6 +82,7 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
         self._is_awaited = True
         try:
             if self._pacer.is_due():
+                running_loop()
                 await self._pacer.pause()
             if not self._part:
                 with limited(self._timeout):
@@ -110,7 +112,8 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
                 if not self._has_begun or self._after is not None or wait_s == 0:
                     raise
                 # The log was truncated below a reader that has returned nothing, and may grow again.
-                yield log._link.submit("read", log.last.index + 1, None, None, 1, wait_s)
+                yield (last := log._link.submit("log", "last", (), {}))
+                yield log._link.submit("read", last.result().index + 1, None, None, 1, wait_s)
             if self._part or wait_s < _WAIT_SLICE_S:
                 return
 

@@ -7,6 +7,8 @@ O3  The locked file stays unless the owner closes without guests, and awaits non
     to register their anchors. So does an owner that opens a failed tablet again.
 O4  The owner keeps itself reachable. It restores its socket and its locked file if they are removed, and gives the
     socket the directory's rights when those change.
+O5  While it accepts guests, it also locks a byte of that file. So a process that cannot connect knows whether the owner
+    is still opening the files, or is out of its reach.
 """
 from __future__ import annotations
 
@@ -30,6 +32,7 @@ from kudu_storage.embedded.shared.service import Arguments, Service
 from kudu_storage.embedded.shared.sockets import Socket
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, LogClosed, LogLocked
 from kudu_storage.former_names import logger_name
+from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.unpatched import original
@@ -41,6 +44,7 @@ _RESPONSES_S: Final = 0.1       # for the responses to the requests that closing
 _POLL_S: Final = 0.005
 _SHORTAGE_POLL_S: Final = 0.1
 _LOOK_EVERY_S: Final = 1.0      # O4
+_LISTENING_BYTE: Final = 0      # O5
 
 
 class Owner:
@@ -108,6 +112,7 @@ class Owner:
         """Close everything and let another process take over. Raises the errors of closing `own`."""
         with self._mutex:
             self._is_closed = True
+            self._show_listening(fcntl.F_UNLCK)
             services, self._services = list(self._services.values()), {}
         has_guests = any(not guest.is_own for guest in tuple(self._guests))
         awaits_guests = self._took_over_at is not None and (
@@ -177,6 +182,11 @@ class Owner:
             listener.close()
             raise
         self._listener, self._rights = listener, rights
+        self._show_listening(fcntl.F_RDLCK)
+
+    def _show_listening(self, kind: int) -> None:
+        with contextlib.suppress(OSError, ValueError):      # Guests then only wait longer.
+            set_lock(self._lock.fd, _LISTENING_BYTE, kind)
 
     def _accept_guests(self, listener: Socket) -> None:
         poller, has_warned = original(select, "poll")(), False
@@ -251,6 +261,15 @@ class Owner:
     def _remove(self, name: str) -> None:
         with contextlib.suppress(OSError):
             os.unlink(os.path.join(self._directory, name))
+
+
+def is_listening(directory: str) -> bool:
+    """Return whether an owner says that it accepts guests (O5). One of release 0.5 never does."""
+    try:
+        with LockFile(os.path.join(directory, OWNER_LOCK_NAME), os.O_RDONLY | os.O_NOFOLLOW) as lock:
+            return is_locked(lock.fd, _LISTENING_BYTE)
+    except OSError:
+        return False
 
 
 def _take_lock(directory: str) -> LockFile | None:

@@ -3,15 +3,19 @@ from __future__ import annotations
 
 import _socket
 import contextlib
+import errno
 import os
 import socket
 from collections.abc import Iterator
+from typing import Final
 
 from kudu_storage.common.linux import O_PATH
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.parent_sockets import own_socket
+
+_ADDRESS_BYTES_MAX: Final = 107
 
 
 class Socket(_socket.socket):
@@ -44,6 +48,13 @@ def accept(listener: Socket) -> Socket:
 
 def connect(directory: str) -> Socket | None:
     """Return a connection to the directory's owner, or None if none listens. Raises DiskError or OSError."""
+    try:
+        return connect_or_raise(directory)
+    except (FileNotFoundError, ConnectionError, BlockingIOError):
+        return None
+
+
+def connect_or_raise(directory: str) -> Socket:
     connection = _new_socket()
     try:
         if os.statvfs(directory).f_flag & os.ST_RDONLY:     # The kernel would let it connect.
@@ -54,11 +65,12 @@ def connect(directory: str) -> Socket | None:
         connection.setblocking(True)
     except BaseException as error:
         connection.close()
+        if isinstance(error, PermissionError) and error.errno == errno.EPERM:
+            raise DiskError("this process may not connect to Unix sockets, which shared=True needs", path=directory,
+                            advice="allow them in its sandbox, or pass read_only=True") from error
         if isinstance(error, PermissionError):
             raise DiskError("only users who may write to the directory can open it with shared=True", path=directory,
                             advice="read_only=True") from error
-        if isinstance(error, FileNotFoundError | ConnectionError | BlockingIOError):
-            return None
         raise
     return connection
 
@@ -71,9 +83,12 @@ def _new_socket() -> Socket:
 
 @contextlib.contextmanager
 def _address_in(directory: str) -> Iterator[str]:
-    """Yield a short path of the socket, because an address has at most 107 bytes."""
+    """Yield a short path of the socket. A sandbox may lack /proc."""
     fd = os.open(directory, O_PATH | os.O_DIRECTORY)
     try:
-        yield f"/proc/self/fd/{fd}/{OWNER_SOCKET_NAME}"
+        address = os.path.join(short if os.path.isdir(short := f"/proc/self/fd/{fd}") else directory, OWNER_SOCKET_NAME)
+        if len(os.fsencode(address)) > _ADDRESS_BYTES_MAX:
+            raise OSError(errno.ENAMETOOLONG, "its path is too long for a socket, and /proc is not mounted")
+        yield address
     finally:
         os.close(fd)

@@ -10,6 +10,8 @@ from typing import Any, Final, cast
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage.background.blocking import current_loop
+from kudu_storage.common.opid import OpId
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.embedded.shared import log_service
@@ -17,14 +19,16 @@ from kudu_storage.embedded.shared.link import Handle, Link
 from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.membership import Membership
-from kudu_storage.errors import KuduStorageError, Unsupported
+from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import FSYNC, LogOptions
 from kudu_storage.wal.tail_reader import LogFollower
 
 _OWNER_PATIENCE_S: Final = 5.0      # A backup also works while the owner is stopped.
+_LOOP_PATIENCE_S: Final = 0.25      # for the owner, before an event loop reads the files instead
 
 
 class TabletLog(Log):
@@ -86,6 +90,33 @@ class TabletLog(Log):
     def sync(self) -> None:
         self._forward("sync")
         self._link.raise_unreported()
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def last(self) -> OpId:
+        """In an event loop, this and `first_index` come from the files while the owner does not respond."""
+        return cast(OpId, self._from_owner_or_files("last"))
+
+    @property
+    def first_index(self) -> int:
+        return cast(int, self._from_owner_or_files("first_index"))
+
+    def _from_owner_or_files(self, name: str) -> object:
+        if self._membership.local is None and current_loop() is not None:
+            with contextlib.suppress(WaitTimeout):
+                return self._link.call("log", name, (), {}, timeout=_LOOP_PATIENCE_S)
+            # A guest may lack the permission to read them.
+            with contextlib.suppress(KuduStorageError), Log.open(self._path, read_only=True) as view:
+                return getattr(view, name)
+        return self._forward(name)
+
+    async def alast(self, *, timeout: float | None = None) -> OpId:
+        timeout_s = seconds_of(timeout)
+        if (service := self._membership.local) is not None:
+            return service.log.last
+        call = self._link.submit("log", "last", (), {})
+        await within(timeout_s, call.settled_or_withdrawn, "the owner of the shared directory")
+        return cast(OpId, call.result())
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def read(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[Entry]:
@@ -174,7 +205,7 @@ def _forwarding(name: str) -> Callable[..., Any]:
 for _name in (*log_service.QUICK_METHODS, *log_service.SLOW_METHODS, *log_service.UNREPEATABLE_METHODS):
     if _name not in vars(TabletLog):
         setattr(TabletLog, _name, functools.wraps(getattr(Log, _name))(_forwarding(_name)))
-for _name in log_service.PROPERTIES:
+for _name in set(log_service.PROPERTIES) - vars(TabletLog).keys():
     setattr(TabletLog, _name, property(_forwarding(_name), TabletLog._set_term if _name == "term" else None,
                                        doc=getattr(Log, _name).__doc__))
 refuse(TabletLog, methods=("aappend_many", "append", "append_commit", "append_entries", "append_many", "close",

@@ -6,7 +6,9 @@ import dataclasses
 import errno
 import functools
 import importlib
+import math
 import os
+import time
 from collections.abc import Callable, Iterator
 from typing import Any, cast
 
@@ -14,15 +16,20 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.shared_writer import SharedWriter
 from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage.background.blocking import CLOSING_PATIENCE_S
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import is_background_thread, start_thread
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.sizes import whole_number
-from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory
+from kudu_storage.common.time_limits import GIVE_UP_POLL_S, is_given_up, limited
+from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory, WaitTimeout
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log import Log, checked_term, log_loss, no_space_to_truncate, omitted_archive
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
@@ -38,6 +45,8 @@ from kudu_storage.wal.shared.layout import Cell, Lock
 from kudu_storage.wal.shared.locks import holder_of
 from kudu_storage.wal.shared.reading import SharedFollower, SharedReading
 from kudu_storage.wal.tail_reader import LogFollower
+
+_log = get_logger(__name__)
 
 
 class JoinedLog(Log):
@@ -78,12 +87,23 @@ class JoinedLog(Log):
             undo.pop_all()
         self._start_serving()
 
-    def close(self) -> None:
+    def close(self, *, timeout: float | None = None) -> None:
+        self._close(seconds_of(timeout), is_patient=True)
+
+    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+        try:
+            self._close(seconds_of(timeout), is_patient=False)
+        except WaitTimeout as error:
+            if not (is_quiet or is_given_up()):
+                raise
+            _log.warning("%s", error)
+
+    def _close(self, timeout_s: float | None, *, is_patient: bool) -> None:
         if self._closed:
             return
         if os.getpid() == self._pid:
-            self._writer.wait_for_queue(refuses_more=True)
-        with uninterrupted:
+            _wait_for_queue(self._writer, timeout_s, is_patient=is_patient)
+        with uninterrupted, limited(timeout_s):
             if self._closed:
                 return
             self._closed = True
@@ -103,6 +123,9 @@ class JoinedLog(Log):
             self._writer.request_sync()
         self._writer.flush(timeout)
         self._raise_if_lost()
+
+    def _flush_at_exit(self) -> None:
+        self.flush(CLOSING_PATIENCE_S if self._writer.is_held_up and self._writer.is_queue_given_up else None)
 
     def sync(self) -> None:
         self._require_open()
@@ -140,7 +163,12 @@ class JoinedLog(Log):
     @property
     def last(self) -> OpId:
         self._require_open()
-        self._writer.wait_for_queue()
+        self._writer.wait_for_last()
+        return self._last_written()
+
+    async def alast(self, *, timeout: float | None = None) -> OpId:
+        self._require_open()
+        await within(seconds_of(timeout), self._writer.token_of_queue, "the log's queued entries")
         return self._last_written()
 
     def _last_written(self) -> OpId:
@@ -268,6 +296,21 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
     return writer
 
 
+def _wait_for_queue(writer: SharedWriter, timeout_s: float | None, *, is_patient: bool) -> None:
+    """Wait before closing, which fails what is left in the queue. Only a wait for another process ends early.
+
+    Args:
+        is_patient: Wait for entries whose tasks were cancelled as for any others.
+    """
+    began = time.monotonic()
+    while not writer.wait_for_queue(GIVE_UP_POLL_S, refuses_more=True):
+        limit_s = math.inf if timeout_s is None else timeout_s
+        if not is_patient and writer.is_queue_given_up:
+            limit_s = min(limit_s, CLOSING_PATIENCE_S)
+        if writer.is_held_up and (time.monotonic() - began >= limit_s or is_given_up()):
+            return
+
+
 def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: SharedReading,
            archive: Archive | None) -> None:
     with contextlib.ExitStack() as stack:
@@ -288,7 +331,7 @@ def _leave_quietly(writer: SharedWriter, leave_now: Callable[[], None]) -> None:
         with uninterrupted:
             try:
                 with interruptible:
-                    writer.wait_for_queue(refuses_more=True)
+                    _wait_for_queue(writer, None, is_patient=False)
             finally:
                 with contextlib.suppress(KuduStorageError):     # Callers that waited for these entries were notified.
                     leave_now()

@@ -23,7 +23,7 @@ _METHODS: Final = (
     "_append_many_with_room", "_commit_consumer", "_consumer_position", "_require_open", "_tail_after", "aappend_many",
     "anchor", "append_commit", "append_entries", "bytes_from", "consumers", "drop_consumer", "flush_archive", "gc",
     "gc_plan", "get", "payloads", "read", "read_batches", "reset_consumer", "segments", "set_schema", "tail",
-    "truncate_after", "_record_end", "reset_archive")
+    "truncate_after", "_record_end", "reset_archive", "alast")
 _PROPERTIES: Final = ("anchors", "durable", "first_index", "last", "may_have_lost_tail", "term")
 
 
@@ -76,11 +76,17 @@ class SharedLog(Log):
                 self._joined = JoinedLog(self._opening)
             return self._joined
 
-    def close(self) -> None:
+    def close(self, *, timeout: float | None = None) -> None:
         """Wait for this process's appends, and leave the log to the other processes. Raises as `flush()`."""
+        self._close_with(lambda log: log.close(timeout=timeout))
+
+    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+        self._close_with(lambda log: log._close_for_task(timeout, is_quiet=is_quiet))
+
+    def _close_with(self, close: Callable[[JoinedLog], None]) -> None:
         with self._joining.get():
             try:
-                self._joined.close()
+                close(self._joined)
             finally:
                 self._closed = self._joined._closed
         self._raise_unreported()

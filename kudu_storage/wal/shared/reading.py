@@ -6,19 +6,22 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.opid import MINIMUM_OPID
-from kudu_storage.common.time_limits import limited
-from kudu_storage.errors import KuduStorageError
+from kudu_storage.common.time_limits import GIVE_UP_POLL_S, given_up_when, limited
+from kudu_storage.errors import KuduStorageError, WaitTimeout
+from kudu_storage.wal.asyncio_support import sleep
 from kudu_storage.wal.log_gc import ClosedSegments
 from kudu_storage.wal.log_reader import LogReading, Place, View
 from kudu_storage.wal.log_recovery import Recovered
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.shared.files import SharedFiles
 from kudu_storage.wal.shared.layout import Cell, Lock
+from kudu_storage.wal.shared.locks import Wait, holder_of, holder_text
 from kudu_storage.wal.tail_reader import LogFollower
 
 if TYPE_CHECKING:
@@ -62,7 +65,8 @@ class SharedReading(LogReading):
         mutex = self._files.locks.mutex(Lock.RETENTION)
         if self._version() != self._known and mutex.acquire(blocking=False):
             try:
-                self.catch_up()
+                with given_up_when(lambda: True):       # A wait would hold the mutex (shared/locks.L2).
+                    self.catch_up()
             finally:
                 mutex.release()
 
@@ -102,9 +106,20 @@ class SharedReading(LogReading):
 class SharedFollower(LogFollower):
     """Its timeout also covers the wait for a process that is truncating or recovering the log."""
 
-    def _begin(self, log: Log) -> None:
+    def _beginning(self, log: Log) -> tuple[int, int]:
         with limited(self._timeout):
-            super()._begin(log)
+            return super()._beginning(log)
+
+    async def _read_in_thread(self, log: Log, read: Callable[[Log], _T]) -> _T:
+        """The task waits for the other process, so that many readers do not occupy the loop's executor."""
+        wait = Wait(log._path)
+        with limited(self._timeout):
+            while True:
+                with suppress(WaitTimeout):
+                    return await withdrawable(read, log, is_given_up=lambda: True)
+                log._require_open()
+                wait.check(lambda: holder_text(holder_of(log._directory.lock.fd, Lock.RETENTION), Lock.RETENTION))
+                await sleep(min(wait.waited_s / 10, GIVE_UP_POLL_S))
 
     def _view_of(self, log: Log) -> View:
         timeout_s = self._timeout

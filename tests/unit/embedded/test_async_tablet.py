@@ -5,6 +5,7 @@ import asyncio
 import gc
 import itertools
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -12,7 +13,8 @@ import pyarrow
 import pytest
 from support.waiting import WAIT_S
 
-from kudu_storage import AsyncTablet, Tablet, schema_of
+from kudu_storage import AsyncTablet, Log, Tablet, schema_of
+from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.background import blocking
 from kudu_storage.errors import (
     InvalidArgument,
@@ -210,5 +212,44 @@ def test_a_cancelled_close_still_closes(tmp_path):
         closing = await cancelled_in_its_thread(table.close())
         await asyncio.wait([closing])
         assert closing.cancelled() and table.blocking.closed
+
+    asyncio.run(main())
+
+
+@pytest.mark.simulated
+@pytest.mark.parametrize("has_opened", [False, True])
+@pytest.mark.parametrize("kind", ["log", "tablet"])
+def test_an_open_right_after_a_cancelled_one_works(tmp_path, kind, has_opened):
+    def opening(**options):
+        return Log.aopen(tmp_path, create=True, **options) if kind == "log" else AsyncTablet.open(
+            tmp_path, create=SCHEMA, **options)
+
+    async def main():
+        disk = RecordingDisk()
+        if not has_opened:
+            disk.hold("sync_dir")
+        cancelled = asyncio.ensure_future(opening(disk=disk))
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        time.sleep(1)       # Its thread gets as far as it can.
+        assert cancelled.cancel()
+        asyncio.get_running_loop().call_later(1, disk.release)
+        async with await opening():
+            assert cancelled.cancelled()
+
+    asyncio.run(main())
+
+
+@pytest.mark.simulated
+def test_a_write_that_is_cancelled_while_it_waits_for_a_transaction_is_withdrawn(tablet):
+    async def main():
+        table = AsyncTablet(tablet)
+        with tablet.transaction():
+            for write in table.upsert((1, 1)), table.upsert_arrow(pyarrow.table({"id": [2]})):
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(write, 1)
+            await asyncio.sleep(1)
+        await table.insert((3, 3))
+        assert await table.count() == 1
 
     asyncio.run(main())

@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import subprocess
 import sys
 import weakref
 
@@ -13,6 +14,7 @@ from support.files.descriptors import spare_descriptors
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage.errors import Unsupported, WrongType
 
 TASK_FACTORIES = {"native tasks": None}
 if sys.version_info >= (3, 12):
@@ -177,3 +179,87 @@ def test_an_append_waits_for_room_without_a_free_descriptor(tmp_path):
         disk.hold("write")
         asyncio.run(main(log, disk))
         assert log.last.index == 4
+
+
+def test_asyncios_wait_names_the_spelling_that_works(run):
+    async def main(log, disk):
+        tokens = [log.append(b"x") for _ in range(3)]
+        with pytest.raises(WrongType, match=r"asyncio.wait\(map\(asyncio.ensure_future, tokens\)\)"):
+            await asyncio.wait(tokens)
+        disk.release()
+        done, _ = await asyncio.wait(map(asyncio.ensure_future, tokens))
+        assert {task.result() for task in done} == set(tokens)
+
+    run(main)
+
+
+def test_tasks_get_room_in_the_order_of_their_arrival(tmp_path):
+    async def main():
+        tasks = [asyncio.create_task(log.aappend(payload)) for payload in payloads]
+        await asyncio.sleep(0)
+        tasks.pop(2).cancel()
+        disk.release()
+        await asyncio.gather(*tasks)
+
+    disk, payloads = RecordingDisk(), [bytes([number]) * (1 if number % 2 else 40_000) for number in range(12)]
+    with Log.open(tmp_path, create=True, disk=disk, queue_size="64KiB") as log:
+        disk.hold("write")
+        asyncio.run(main())
+        assert list(log.payloads()) == payloads[:2] + payloads[3:]
+
+
+NESTED = """
+import asyncio, contextvars, sys, nest_asyncio
+from kudu_storage import Log
+name = contextvars.ContextVar("name")
+async def inner():
+    for _ in range(20):
+        await log.append(b"inner")
+    await asyncio.gather(*tasks[1:])
+async def outer(number, token):
+    name.set(number)
+    await token
+    if number == 0:
+        asyncio.get_running_loop().run_until_complete(inner())
+    await log.append(b"outer")
+    assert name.get() == number
+async def main():
+    token = log.append(b"for all")
+    tasks.extend(asyncio.create_task(outer(number, token)) for number in range(4))
+    asyncio.get_running_loop().call_soon(disk.release)
+    await asyncio.gather(*tasks)
+from kudu_storage._native.testing.recording_disk import RecordingDisk
+asyncio.set_event_loop(loop := asyncio.new_event_loop())
+nest_asyncio.apply(loop)
+loop.set_exception_handler(lambda _, context: sys.exit(str(context)))
+with Log.open(sys.argv[1], create=True, disk=(disk := RecordingDisk())) as log:
+    tasks = []
+    disk.hold("write")
+    loop.run_until_complete(main())
+    print(log.durable.index)
+"""
+
+
+@pytest.mark.real_time
+def test_a_woken_task_can_run_a_nested_loop_that_waits_for_the_log_and_for_the_other_tasks(tmp_path):
+    pytest.importorskip("nest_asyncio")
+    assert subprocess.check_output([sys.executable, "-c", NESTED, tmp_path], timeout=60) == b"25\n"
+
+
+@pytest.mark.real_time
+def test_trio_awaits_tokens_and_is_refused_before_any_effect_elsewhere(tmp_path):
+    async def main():
+        token = log.append(b"x")
+        with trio.move_on_after(0.01) as scope:
+            await token
+        disk.release()
+        assert scope.cancelled_caught and await token is token
+        for call in log.aappend(b"refused"), anext(log.tail()), log.aclose(), Log.aopen(tmp_path):
+            with pytest.raises(Unsupported, match="trio"):
+                await call
+        assert (await log.append(b"y")).last_index == 2
+
+    trio, disk = pytest.importorskip("trio"), RecordingDisk()
+    with Log.open(tmp_path, create=True, disk=disk) as log:
+        disk.hold("write")
+        trio.run(main)

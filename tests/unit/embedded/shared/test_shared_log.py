@@ -76,6 +76,7 @@ def use_everything(log):
     yield token.first, token.last, token.done, repr(token)
     yield log.append_many(memoryview(b"23").cast("B", (2, 1))).wait(WAIT_S).last
     yield asyncio.run(append_in_a_loop())
+    yield asyncio.run(log.alast()), asyncio.run(log.aconsumer("mail", from_index=8)).name
     log.term = 2
     yield log.append_replicate(replicate(2, 8, payload=b"8")).wait().last, log.append_commit(commit(2, 8)).wait().last
     yield log.append_entries(entry_bytes(1, replicate(2, 9, payload=b"9").SerializeToString())).wait().last
@@ -102,7 +103,7 @@ def use_everything(log):
                     lambda: log.append_replicate(replicate(2, 99)), lambda: setattr(log, "term", 1),
                     lambda: log.flush_archive(60)):
         yield outcome_of(refused)
-    log.close()
+    asyncio.run(log.aclose())
     yield [outcome_of(act) for act in (lambda: log.append(b"x"), lambda: log.get(11), log.flush, log.close)]
 
 

@@ -13,12 +13,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pyarrow as pa
 import pytest
 from click.testing import CliRunner
-from support.sharing import people_schema, responses_lost
+from support.sharing import owner_stopped, people_schema, responses_lost
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.fs import fs
-from kudu_storage.embedded.shared.guest_server import GuestServer
 from kudu_storage.embedded.shared.messages import NUMBERS
 from kudu_storage.errors import InvalidArgument, OutcomeUnknown, WaitTimeout
 
@@ -36,16 +35,6 @@ def owner(tmp_path):
 def guest(tmp_path, owner):
     with Tablet.open(tmp_path, shared=True) as tablet:
         yield tablet
-
-
-@contextlib.contextmanager
-def owner_stopped(monkeypatch):
-    start, continues = GuestServer._start, threading.Event()
-    monkeypatch.setattr(GuestServer, "_start", lambda *arguments: continues.wait() and start(*arguments))
-    try:
-        yield
-    finally:
-        continues.set()
 
 
 @contextlib.contextmanager

@@ -1,0 +1,33 @@
+"""Blocking appends to a queue that is full. Those of tasks are in log_waiters.py."""
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections.abc import Callable
+from typing import Final
+
+from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
+from kudu_storage.errors import LogBackpressure, RequestWithdrawn, WaitTimeout
+from kudu_storage.wal.tail_reader import wait_written
+
+# A wait for room looks again after this time, because entries that fail for lack of space never get written.
+ROOM_POLL_S: Final = 0.05
+
+
+def with_room(log: LogAppender, append: Callable[[LogWriter], Append], timeout_s: float | None = None) -> Append:
+    until = math.inf if timeout_s is None else time.monotonic() + timeout_s
+    while True:
+        writer = log._writer
+        with contextlib.suppress(LogBackpressure):
+            return append(writer)
+        writer.hurry()
+        if (left_s := until - time.monotonic()) <= 0:
+            raise no_room(writer, timeout_s)
+        with contextlib.suppress(WaitTimeout):
+            wait_written(writer, writer.written_index + 1, min(left_s, ROOM_POLL_S))
+
+
+def no_room(writer: LogWriter, timeout_s: float | None) -> RequestWithdrawn:
+    return RequestWithdrawn(f"the log's append queue is still full after {timeout_s:g} s", path=writer.path,
+                            intact="nothing was appended")
