@@ -71,10 +71,13 @@ def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executo
     def is_unwanted() -> bool:
         return (is_given_up or is_cancelled)() or loop.is_closed() or (not loop.is_running() and main_has_ended())
 
+    def run() -> _T:
+        with given_up_when(is_unwanted):
+            return function(*arguments)
+
     loop = running_loop()
     reference: weakref.ref[Future[_T]] | None = None        # The future's error refers to the thread's frames.
-    with given_up_when(is_unwanted):
-        future = in_thread(function, *arguments, executor=executor, loop=loop)
+    future = in_thread(run, executor=executor, loop=loop)
     reference = weakref.ref(future)
     return future
 
@@ -97,11 +100,12 @@ async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Exe
 async def close_in_thread(close: Callable[[], object], *, executor: Executor | None = None,
                           timeout_s: float | None = None) -> None:
     """Like `to_the_end()`, but the function's waits end CLOSING_PATIENCE_S after a cancellation or the timeout."""
+    until = math.inf if timeout_s is None else time.monotonic() + timeout_s
+
     def give_up() -> None:
         nonlocal until
         until = min(until, time.monotonic())
 
-    until = math.inf if timeout_s is None else time.monotonic() + timeout_s
     await _ended(withdrawable(close, executor=executor,
                               is_given_up=lambda: time.monotonic() >= until + CLOSING_PATIENCE_S), give_up)
 

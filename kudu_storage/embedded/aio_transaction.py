@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kudu_storage.embedded.aio import AsyncTablet
 
 _T = TypeVar("_T")
-_BEGIN_S_MIN: Final = 0.25
+_BEGIN_S_MIN: Final = 0.25      # Even without another writer, the thread and the owner need some time.
 
 
 class AsyncTransaction:
@@ -110,7 +110,7 @@ class AsyncTransaction:
 
         loop, timeout_s = asyncio.get_running_loop(), self._timeout_s
         began = loop.time()
-        try:        # Even without another writer, the thread needs some time.
+        try:
             async with asyncio.timeout(None if timeout_s is None else max(timeout_s, _BEGIN_S_MIN)):
                 await self._table._in_turn(begin, None)
         except WaitTimeout:

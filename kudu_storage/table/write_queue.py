@@ -72,6 +72,8 @@ class _Turn(Generic[_T]):
 
     async def outcome(self, timeout_s: float | None) -> _T:
         """The timeout is one for each batch, so it does not expire while the batches of earlier writes complete."""
+        timer: asyncio.TimerHandle | None
+
         def expire(timeout_s: float) -> None:
             nonlocal timer
             if not self.work:
@@ -241,15 +243,20 @@ class WriteQueue:
             future.cancel()
             return
         task = turn.context.run(start_task, work(), self.loop, name="write in turn")
-        future.add_done_callback(lambda _: task.cancel())
-        await asyncio.wait([task])
-        if task.cancelled():
+        future.add_done_callback(task.cancel)
+        try:
+            result = await task
+        except asyncio.CancelledError:
             future.cancel()
-        elif (error := task.exception()) is None:
+        except Exception as error:
+            if not future.done():
+                future.set_exception(error)
+        else:
+            future.remove_done_callback(task.cancel)
             self.note_progress()
-            _settle(future, task.result())
-        elif not future.done():
-            future.set_exception(error)
+            _settle(future, result)
+        if self._sender is not None and self._sender.cancelling():      # The task may have ended otherwise.
+            raise asyncio.CancelledError
 
 
 def _takes(request: _Request, operation: WriteOperation, timeout_s: float | None) -> bool:

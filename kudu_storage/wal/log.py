@@ -277,8 +277,7 @@ class Log(LogConsumers, LogAppender):
 
     @classmethod
     async def aopen(cls, path: str | os.PathLike[str], **options: Any) -> Log:
-        """Like `open()`, with the same options, but without blocking the event loop. If cancelled, it closes the log.
-        """
+        """Like `open()`, with the same options, but without blocking the event loop. Cancelling closes the log."""
         return await open_in_thread(path, lambda: cls.open(path, **options))
 
     def close(self, *, timeout: float | None = None) -> None:
@@ -384,6 +383,8 @@ class Log(LogConsumers, LogAppender):
             RequestWithdrawn: The timeout has expired, and nothing was appended. It is a WaitTimeout.
             WaitTimeout: The entry is queued, and may still be acknowledged.
         """
+        if timeout is None:     # A program's subclass may not have the argument.
+            return await self.aappend_many([payload])
         return await self.aappend_many([payload], timeout=timeout)
 
     async def aappend_many(self, payloads: Iterable[Any], *, timeout: float | None = None) -> Append:

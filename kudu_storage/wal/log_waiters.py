@@ -257,15 +257,17 @@ _lines: dict[tuple[int, int], tuple[asyncio.Lock, set[object]]] = {}
 
 async def append_in_line(log: LogAppender, batch: list[Any], timeout_s: float | None) -> Append:
     """Append after the tasks that are waiting for room, and await the token."""
-    key, token = (id(running_loop()), id(log)), None
-    if key not in _lines:
-        with contextlib.suppress(LogBackpressure):
+    loop, token = asyncio._get_running_loop() or running_loop(), None
+    if not _lines or (id(loop), id(log)) not in _lines:
+        try:
             token = log._writer.append_many(batch)
+        except LogBackpressure:
+            token = None
     if token is not None and timeout_s is None:
         return await token
     try:
         async with asyncio.timeout(timeout_s):
-            token = token or await _append_with_room(key, log, batch)
+            token = token or await _append_with_room((id(loop), id(log)), log, batch)
             return await token
     except TimeoutError:
         if token is None:

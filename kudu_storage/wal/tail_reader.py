@@ -88,9 +88,11 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     def _view_of(self, log: Log) -> View:
         return log._view
 
-    def _entries(self, log: Log) -> Iterator[Entry]:
-        self._source = log._reading.source(self._view_of(log), self._truncations)
-        return EntryIterator(self._source, self._index, log._writer.written_index, None)
+    def _source_of(self, log: Log) -> Source:
+        return log._reading.source(self._view_of(log), self._truncations)
+
+    def _entries(self, log: Log, source: Source, max_bytes: int | None = None) -> Iterator[Entry]:
+        return EntryIterator(source, self._index, log._writer.written_index, max_bytes)
 
     def _drop_entries(self) -> None:
         """Their source may have gone on after a truncation above the entries that were returned until then."""
@@ -140,7 +142,8 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             if self._index == 0:
                 self._truncations, self._index = self._beginning(log)
             if self._is_there(log):
-                self._now = self._entries(log)
+                self._source = self._source_of(log)
+                self._now = self._entries(log, self._source)
             elif not self._wait(log):
                 self.close()
 
@@ -194,12 +197,10 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     async def _read_part(self, log: Log) -> None:
         def read(log: Log) -> list[Entry]:      # all or none: what fails halfway may have been replaced
-            source = log._reading.source(self._view_of(log), truncation_count)
-            return list(EntryIterator(source, index, log._writer.written_index, _PART_BYTES))
+            return list(self._entries(log, self._source_of(log), _PART_BYTES))
 
-        index, truncation_count = self._index, self._truncations
         try:
-            self._part.extend(await self._read(log, read, is_quick=log._writer.cached(index) is not None))
+            self._part.extend(await self._read(log, read, is_quick=log._writer.cached(self._index) is not None))
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
 

@@ -160,8 +160,8 @@ def test_an_entry_replaced_before_the_task_resumes_causes_no_timeout(tmp_path: P
 
 def test_entries_replaced_during_a_read_are_read_again(tmp_path: Path) -> None:
     class CutWithin(LogFollower):
-        def _entries(self, log: Log, max_bytes: int | None = None) -> Iterator[Entry]:
-            for entry in super()._entries(log, max_bytes):
+        def _entries(self, log: Log, *arguments: Any) -> Iterator[Entry]:
+            for entry in super()._entries(log, *arguments):
                 yield entry
                 if bytes(entry) == b"old":
                     log.truncate_after(1)
