@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import math
-import sys
 import threading
 import time
 import weakref
@@ -20,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.common.time_limits import given_up_when
-from kudu_storage.errors import Unsupported
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.process_end import main_has_ended
 
 if TYPE_CHECKING:
@@ -33,21 +32,6 @@ _T = TypeVar("_T")
 _THREADS_MAX: Final = 1024
 CLOSING_PATIENCE_S: Final = 1.0     # for another process, before closing drops the writes that wait for it
 _executors: weakref.WeakValueDictionary[AbstractEventLoop, Executor] = weakref.WeakValueDictionary()
-
-
-def current_loop() -> AbstractEventLoop | None:
-    """Return the event loop that is running in this thread, if there is one."""
-    find = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)       # Another thread may be importing it.
-    return None if find is None else find()
-
-
-def running_loop() -> AbstractEventLoop:
-    """Like `current_loop()`, but raise Unsupported, which is a RuntimeError, if there is none."""
-    if (loop := current_loop()) is None:
-        raise Unsupported("this call needs a running event loop of asyncio, and does not support trio",
-                          intact="it had no effect",
-                          advice="under trio, `await log.append()`, or a blocking method in trio.to_thread.run_sync()")
-    return loop
 
 
 def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,

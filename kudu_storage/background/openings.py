@@ -11,11 +11,12 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
 from kudu_storage._native.base.step_lock import StepEvent
-from kudu_storage.background.blocking import running_loop, withdrawable
+from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.threads import is_background_thread
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import GIVE_UP_POLL_S, given_up_when, require_wanted
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import after_fork_in_child
 
 

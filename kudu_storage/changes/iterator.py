@@ -6,12 +6,13 @@ import threading
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, NoReturn, Self
 
-from kudu_storage.background.blocking import in_thread, running_loop, withdrawable
+from kudu_storage.background.blocking import in_thread, withdrawable
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.errors import InvalidArgument, WaitTimeout, WrongType
+from kudu_storage.process.event_loop import running_loop
 
 # How often a stream without changes yields a checkpoint, so that the stored one does not expire.
 IDLE_CHECKPOINT_S: Final = 5.0

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.background.blocking import running_loop
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
@@ -43,6 +42,7 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import TabletClosed, WrongLoop
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods

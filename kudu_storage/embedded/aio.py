@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import close_in_thread, running_loop
+from kudu_storage.background.blocking import close_in_thread
 from kudu_storage.background.openings import open_in_thread
 from kudu_storage.background.tasks import shielded
 from kudu_storage.common.arguments import seconds
@@ -20,6 +20,7 @@ from kudu_storage.embedded.aio_transaction import AsyncTransaction
 from kudu_storage.embedded.read_api import column_of
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import WaitTimeout, WrongType
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema

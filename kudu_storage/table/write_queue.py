@@ -22,11 +22,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import current_loop, running_loop, wrap_future
+from kudu_storage.background.blocking import wrap_future
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.process.event_loop import current_loop, running_loop
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.row_writes import Operations, Outcomes

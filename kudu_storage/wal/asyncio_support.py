@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 
 from kudu_storage._native.wal.writer import LogWriter
-from kudu_storage.background.blocking import running_loop
+from kudu_storage.process.event_loop import running_loop
 
 if TYPE_CHECKING:
 

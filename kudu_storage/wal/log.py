@@ -56,6 +56,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting
+from kudu_storage.wal.blocking_waits import with_room
 from kudu_storage.wal.consumer_positions import ConsumerPositions
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
 from kudu_storage.wal.log_consumers import LogConsumers
@@ -79,7 +80,6 @@ from kudu_storage.wal.options import (
     check_shared,
     check_types,
 )
-from kudu_storage.wal.queue_room import with_room
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_list import SegmentList

@@ -23,9 +23,9 @@ from typing import Any, Final, TypeVar
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
-from kudu_storage.background.blocking import running_loop
 from kudu_storage.errors import LogBackpressure, WaitTimeout
-from kudu_storage.wal.queue_room import ROOM_POLL_S, no_room
+from kudu_storage.process.event_loop import running_loop
+from kudu_storage.wal.blocking_waits import ROOM_POLL_S, no_room
 
 _T = TypeVar("_T")
 _POLL_S: Final = 0.01

@@ -17,16 +17,16 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.writer import LogWriter, seconds_of
-from kudu_storage.background.blocking import in_thread, running_loop
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
-from kudu_storage.process.event_waiter import EventWaiter
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
+from kudu_storage.wal.blocking_waits import wait_written
 from kudu_storage.wal.log_reader import Source, View
 
 if TYPE_CHECKING:
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 _PART_BYTES: Final = 64 << 10
 # How long an abandoned thread may delay its program's exit.
 _SLICE_S: Final = 0.25
-_POLL_S: Final = 0.01
 _T = TypeVar("_T")
 
 
@@ -232,24 +231,3 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         except LogClosed:
             # A truncation may take a while: not in the loop's thread.
             return await in_thread(lambda: self._is_replaced(log, writer))
-
-
-def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
-    """Like LogWriter.wait_written(), but other greenlets run meanwhile if gevent or eventlet has patched threads."""
-    if not may_yield():
-        writer.wait_written(index, timeout_s)
-        return
-    try:
-        waiter = EventWaiter()
-    except OSError:     # Descriptors are scarce.
-        until = time.monotonic() + timeout_s
-        while writer.written_index < index and (left_s := until - time.monotonic()) > 0:
-            time.sleep(min(left_s, _POLL_S))
-    else:
-        with waiter:
-            try:
-                if not writer.notify_written(waiter.fd, index):
-                    waiter.wait(timeout_s)
-            finally:
-                writer.forget(waiter.fd)
-    writer.wait_written(index, 0)

@@ -17,8 +17,8 @@ import time
 
 from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.background.blocking import current_loop
 from kudu_storage.errors import LogBackpressure, LogClosed, WaitTimeout
+from kudu_storage.process.event_loop import current_loop
 from kudu_storage.process.event_waiter import EventWaiter
 from kudu_storage.process.process_state import is_stopped
 

@@ -8,11 +8,11 @@ from typing import NamedTuple, TypeVar
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import current_loop
 from kudu_storage.embedded.shared.link import Link
 from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout
+from kudu_storage.process.event_loop import current_loop
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.cell_text import key_value
 from kudu_storage.schema.schema import Schema

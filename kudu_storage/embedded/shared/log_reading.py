@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.background.blocking import running_loop
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.call import Call
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
 
 if TYPE_CHECKING:

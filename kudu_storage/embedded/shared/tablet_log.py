@@ -10,7 +10,6 @@ from typing import Any, Final, cast
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.background.blocking import current_loop
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
@@ -20,6 +19,7 @@ from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.membership import Membership
 from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
+from kudu_storage.process.event_loop import current_loop
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log import Log

@@ -1,4 +1,4 @@
-"""Blocking appends to a queue that is full. Those of tasks are in log_waiters.py."""
+"""The waits of threads and greenlets for entries, and for room in the queue. Those of tasks are in log_waiters.py."""
 from __future__ import annotations
 
 import contextlib
@@ -7,12 +7,14 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
 from kudu_storage.errors import LogBackpressure, RequestWithdrawn, WaitTimeout
-from kudu_storage.wal.tail_reader import wait_written
+from kudu_storage.process.event_waiter import EventWaiter
 
 # A wait for room looks again after this time, because entries that fail for lack of space never get written.
 ROOM_POLL_S: Final = 0.05
+_POLL_S: Final = 0.01
 
 
 def with_room(log: LogAppender, append: Callable[[LogWriter], Append], timeout_s: float | None = None) -> Append:
@@ -31,3 +33,24 @@ def with_room(log: LogAppender, append: Callable[[LogWriter], Append], timeout_s
 def no_room(writer: LogWriter, timeout_s: float | None) -> RequestWithdrawn:
     return RequestWithdrawn(f"the log's append queue is still full after {timeout_s:g} s", path=writer.path,
                             intact="nothing was appended")
+
+
+def wait_written(writer: LogWriter, index: int, timeout_s: float) -> None:
+    """Like LogWriter.wait_written(), but other greenlets run meanwhile if gevent or eventlet has patched threads."""
+    if not may_yield():
+        writer.wait_written(index, timeout_s)
+        return
+    try:
+        waiter = EventWaiter()
+    except OSError:     # Descriptors are scarce.
+        until = time.monotonic() + timeout_s
+        while writer.written_index < index and (left_s := until - time.monotonic()) > 0:
+            time.sleep(min(left_s, _POLL_S))
+    else:
+        with waiter:
+            try:
+                if not writer.notify_written(waiter.fd, index):
+                    waiter.wait(timeout_s)
+            finally:
+                writer.forget(waiter.fd)
+    writer.wait_written(index, 0)
