@@ -15,6 +15,7 @@ from typing import Any
 from kudu_storage._native.base.arena import drop_spare_chunks, make_spare_chunks
 from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner
 from kudu_storage.errors import DiskError
+from kudu_storage.process.unpatched import original
 from kudu_storage.wal.reader import Segment
 
 QUEUE_CHUNKS = 3
@@ -41,7 +42,8 @@ class SegmentFeed:
         self._thread = threading.Thread(target=self._run, name="kudu-storage-replay-reader", daemon=True)
         self._segments = segments
         self._given_up = threading.Event()
-        self._queue: queue.Queue[Item | BaseException | None] = queue.Queue(QUEUE_CHUNKS)
+        # gevent may have patched queues and not threads. Python's own queue suits both kinds of thread.
+        self._queue: queue.Queue[Item | BaseException | None] = original(queue, "Queue")(QUEUE_CHUNKS)
         self._chunk_count = 0
 
     def start(self) -> None:

@@ -333,3 +333,19 @@ def test_eventlets_threads_are_refused(tmp_path):
         "with pytest.raises(kudu_storage.errors.Unsupported, match='eventlet'):\n"
         "    kudu_storage.Log.open(sys.argv[1], create=True, shared=True)", tmp_path)
     assert not os.listdir(tmp_path)
+
+
+@pytest.mark.real_time
+def test_a_tablet_replays_its_log_if_gevent_has_patched_queues_but_not_threads(tmp_path):
+    pytest.importorskip("gevent")
+    program = """
+from gevent import monkey
+monkey.patch_all(thread=False)
+import sys
+from kudu_storage import Tablet, schema_of
+for key in range(10):
+    with Tablet.open(sys.argv[1], create=schema_of({"id": "int64 key"}), shared=True) as tablet:
+        assert tablet.count() == key
+        tablet.insert((key,))
+"""
+    subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=120)
