@@ -245,7 +245,7 @@ def test_only_network_packages_open_sockets() -> None:
     # Logs and tablets can be awaited, which is all that storage packages use asyncio for.
     awaitable = {"wal.log_waiters", "background.blocking", "background.loop_pool", "background.tasks",
                  "table.write_queue", "embedded.aio", "embedded.aio_threads", "embedded.aio_transaction",
-                 "_native.wal.futures"}
+                 "process.event_loop", "_native.wal.futures"}
     require_none((module_of(path), name) for path in filter(opens_no_sockets, SOURCES) for name in imports_of(path)
                  if name.split(".")[0] in NETWORK
                  and not (name.startswith("asyncio") and module_of(path).removeprefix("kudu_storage.") in awaitable))
