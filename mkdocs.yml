@@ -52,7 +52,7 @@ plugins:
 nav:
   - Overview: index.md
   - quickstart.md
-  - Embed a log or a table: [log.md, embedding.md, shared.md, web_servers.md, conditional_writes.md, protocols.md]
+  - Embed a log or a table: [log.md, embedding.md, objects.md, shared.md, web_servers.md, conditional_writes.md, protocols.md]
   - Back up and rebuild: [recovery.md, scrub.md, replay.md, commands.md]
   - Replicate a state machine: [replica.md, replica_on_disk.md, replica_operations.md, rpc.md]
   - Run a cluster: [cluster.md, operations.md, restarts.md, monitoring.md, backup.md, repair.md]

@@ -73,6 +73,7 @@ CURRENT_NAMES: Final = {
     "kudu_storage.tablet.replayed": "kudu_storage.replay.replayed_tablet",
     "kudu_storage.tablet.row_differences": "kudu_storage.replay.row_differences",
     "kudu_storage.tablet.rowset_dump": "kudu_storage.cli.rowset_dump",
+    "kudu_storage.tablet.scans.scan_position": "kudu_storage.table.scan_position",
 }
 _FORMER_NAMES: Final = {current: former for former, current in CURRENT_NAMES.items()}
 

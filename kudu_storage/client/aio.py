@@ -15,7 +15,7 @@ import datetime
 import functools
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
@@ -27,9 +27,9 @@ from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
+from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable, required_timeout
@@ -40,14 +40,15 @@ from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
-from kudu_storage.common.times import duration_seconds
+from kudu_storage.common.times import Duration, duration_seconds
 from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods
+from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, Progress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
 from kudu_storage.table.methods import At, with_defaults
+from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
@@ -70,8 +71,8 @@ class Client(BaseClient):
     loop runs. It uses the loop's timers, so freezegun needs `real_asyncio=True`.
     """
 
-    def __init__(self, masters: str | Iterable[str], *, admin_timeout: float = 30.0, rpc_timeout: float = 10.0,
-                 write_timeout: float = 30.0, **access: Any) -> None:
+    def __init__(self, masters: str | Iterable[str], *, admin_timeout: Duration = 30.0, rpc_timeout: Duration = 10.0,
+                 write_timeout: Duration = 30.0, **access: Any) -> None:
         """Create a client without connecting.
 
         Args:
@@ -83,7 +84,7 @@ class Client(BaseClient):
                 `sasl_protocol_name` and `strict_values`, as for the synchronous client.
         """
         admin_timeout, rpc_timeout, write_timeout = (
-            duration_seconds(given) or given for given in (admin_timeout, rpc_timeout, write_timeout))
+            cast(float, duration_seconds(given) or given) for given in (admin_timeout, rpc_timeout, write_timeout))
         super().__init__(SynchronousClient, masters, admin_timeout, rpc_timeout, **access)
         self.write_timeout = write_timeout
         """The time limit for writing one row, in seconds."""
@@ -243,13 +244,13 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
     Each loop, and each method that reads rows, is a scan of its own.
     """
 
-    def _batches(self, made_of: Callable[[ColumnBlock], _Batch], spec: ScanSpec | None = None) -> Batches[_Batch]:
-        self._scan = TableScan(self.table.client.cluster, self.table.info, spec or self._spec, tablets=self._tablets)
-        return Batches(self._scan, made_of)
+    def _batches(self, made_of: Callable[[ColumnBlock], _Batch], *, counts: bool = False) -> Batches[_Batch]:
+        self._scan = self._new_scan(self.table.client.cluster, counts=counts)
+        return Batches(self._scan, made_of, Progress() if counts else self._new_progress())
 
     async def count(self) -> int:
         """Return the number of rows of the scan. No row is transferred."""
-        return sum([count async for count in self._batches(len, self._counting_spec)])
+        return sum([count async for count in self._batches(len, counts=True)])
 
 
 @with_defaults(AsyncTableMethods, timeout=30.0, on_error="collect")
@@ -284,22 +285,25 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
             self._bind()        # the client was started again, or this is the wrong loop
         return self._queue
 
-    async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         return await write_stream(self.client.cluster, self.info, data, op, self._queue.note_progress,
                                   timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> Batches[ColumnBlock]:
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:
         return self.scan(change.predicates, change.key_names)._for_change(timeout)._batches(lambda block: block)
 
-    async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
+    async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:
         return await complete(self._lookup(self.client.cluster, keys, at, timeout))
+
+    async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        return type(self)(self.client, await self._add_missing_columns(self.client.cluster, columns, timeout))
 
     def scanner(self) -> Scanner:
         """Create a scanner for the table."""
         return Scanner(self)
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0,
-                poll_interval: float = 0.5) -> AsyncChangeStream:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
+                poll_interval: Duration = 0.5) -> AsyncChangeStream:
         """Return the table's change stream for `async for`, with the arguments and errors of the synchronous client."""
         from kudu_storage.client.change_stream import AsyncChangeStream
 
@@ -352,8 +356,8 @@ class Batches(Generic[_Batch]):
     that for the end of the rows. Here the retry gets the next batch.
     """
 
-    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch]) -> None:
-        self._scan, self._made_of = scan, made_of
+    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch], progress: Progress) -> None:
+        self._scan, self._made_of, self._progress = scan, made_of, progress
         self._loop = asyncio.get_running_loop()
         self._is_over = False
         self._pacer = Pacer()
@@ -366,10 +370,13 @@ class Batches(Generic[_Batch]):
         if self._pacer.is_due():
             await self._pacer.pause()
         block = await self._scan.next_batch()
-        if block is None:
+        batch = None if block is None else self._made_of(self._scan.hand_out(block))
+        if isinstance(self._scan, MergedScan):
+            self._progress.position = self._scan.position()
+        if batch is None:
             self._is_over = True
             raise StopAsyncIteration
-        return self._made_of(block)
+        return batch
 
     async def aclose(self) -> None:
         """Release the scan on the servers."""

@@ -13,6 +13,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.times import Duration
 
 if TYPE_CHECKING:
     from kudu_storage.client import aio
@@ -21,8 +22,8 @@ if TYPE_CHECKING:
 _closing: set[asyncio.Task[None]] = set()
 
 
-def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: float,
-             poll_interval: float) -> ChangeFeed:
+def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: Duration,
+             poll_interval: Duration) -> ChangeFeed:
     return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
                       timeout_s=positive_seconds(timeout, "timeout"),
                       poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
@@ -31,7 +32,8 @@ def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout:
 class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
-    def __init__(self, table: Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
+    def __init__(self, table: Table, since: str | None, follow: bool, timeout: Duration,
+                 poll_interval: Duration) -> None:
         self._client = table.client
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)
         super().__init__(self._feed.rounds)
@@ -70,7 +72,8 @@ class AsyncChangeStream:
     An error or a cancellation loses no event: the next call continues.
     """
 
-    def __init__(self, table: aio.Table, since: str | None, follow: bool, timeout: float, poll_interval: float) -> None:
+    def __init__(self, table: aio.Table, since: str | None, follow: bool, timeout: Duration,
+                 poll_interval: Duration) -> None:
         self._is_closed = True      # for __del__, should an argument be invalid
         self._client, self._loop = table.client, asyncio.get_running_loop()
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)

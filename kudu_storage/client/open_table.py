@@ -8,10 +8,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.partial_row import PartialRow, StrictRow
@@ -20,6 +22,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
+from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.row_writes import RowEncoding
 
@@ -46,7 +49,7 @@ class Column(predicates.Column):
         return f"Column({self.name}, parent={self.parent.name}, type={type_name(self.spec)})"
 
 
-def required_timeout(timeout: float | None, what: str) -> float:
+def required_timeout(timeout: Duration | None, what: str) -> float:
     """A cluster that is down would be retried forever, so its calls refuse None."""
     if (timeout_s := seconds(timeout)) is None:
         raise InvalidArgument(f"{what} needs a timeout", advice="a number of seconds")
@@ -111,7 +114,7 @@ class OpenTable(RowEncoding):
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        row = self._row_class(self.info.client_schema, record)
+        row = self._row_class(self.info.client_schema, record, kind)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))
@@ -125,12 +128,16 @@ class OpenTable(RowEncoding):
         return TableKeys(self.info)
 
     def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
-                timeout: float | None) -> Lookup:
+                timeout: Duration | None) -> Lookup:
         """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
         form = self._keys
         wanted = form.wanted(keys if type(keys) is list else values_in(keys, "keys", "get_many([key])", form.names))
         snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
         return Lookup(cluster, form, wanted, snapshot, required_timeout(timeout, "a lookup"))
+
+    async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
+        deadline = Deadline(required_timeout(timeout, "an alteration"))
+        return await cluster.catalog.add_columns(self.info, lambda schema: missing_columns(schema, columns), deadline)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""

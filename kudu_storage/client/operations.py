@@ -21,7 +21,7 @@ class WriteOperation:
 
     def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
-        self.row = table._session_row_class(table.info.client_schema, record)
+        self.row = table._session_row_class(table.info.client_schema, record, self.op)
         self.is_applied = False
         self.condition = None if expect is None else expectation(table.info.client_schema, expect)
 

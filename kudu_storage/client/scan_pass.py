@@ -11,13 +11,14 @@ import threading
 from collections import deque
 from collections.abc import Iterator
 from operator import length_hint
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.errors import ClusterError
+from kudu_storage.table.result import Row, rows_of
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
@@ -41,7 +42,8 @@ class ScanPass:
         self._keep_alive_thread = keep_alive_thread_of(client)
         self._lock = threading.RLock()
         self._fetched: deque[ColumnBlock] = deque()
-        self._rows: Iterator[tuple[Any, ...]] = iter(())        # the rest of the batch that rows() is handing out
+        self._rows: Iterator[Row] = iter(())    # the rest of the batch that rows() is handing out
+        self._columns = scan.spec.columns       # of those rows
         self._is_closed = False
         self.stopped_by: int | None = None      # the thread that has taken all the rows it wants (P2)
 
@@ -64,6 +66,11 @@ class ScanPass:
                 self._client.run(self.scan.close())
                 self._keep_alive_thread.update(self.scan, self)
 
+    @property
+    def unread_count(self) -> int:
+        """The number of rows that rows() has left of the last batch."""
+        return length_hint(self._rows)
+
     def has_more(self) -> bool:
         with self._lock:
             return self._fetch() if self._is_closed or not length_hint(self._rows) else True
@@ -72,21 +79,22 @@ class ScanPass:
         """The next batch, or None at the end. Pass may_pause=False when the next call follows at once."""
         with self._lock:
             if not self._is_closed and (rest := list(self._rows)):
-                return ColumnBlock.from_tuples(self.scan.spec.columns, rest)
-            return self._fetched.popleft() if self._fetch(may_pause) else None
+                return ColumnBlock.from_tuples(self._columns, rest)
+            return self.scan.hand_out(self._fetched.popleft()) if self._fetch(may_pause) else None
 
     def blocks(self, *, may_pause: bool = True) -> Iterator[ColumnBlock]:
         while (block := self.take(may_pause=may_pause)) is not None:
             yield block
 
-    def rows(self) -> Iterator[tuple[Any, ...]]:
+    def rows(self) -> Iterator[Row]:
         """The remaining rows. Those that the caller does not take stay for the next one (P1)."""
         while True:
             with self._lock:
                 if not self.has_more():
                     return
                 if not length_hint(self._rows):
-                    self._rows = iter(self._fetched[0].to_tuples())
+                    block = self.scan.hand_out(self._fetched[0])
+                    self._rows, self._columns = iter(rows_of(block)), block.schema
                     self._fetched.popleft()
                 rows = self._rows
             yield from rows

@@ -16,12 +16,14 @@ from __future__ import annotations
 
 import datetime
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.table_scan import AT_ONCE, TableScan
 from kudu_storage.client.cluster.tablet_scan import (
     AT_SNAPSHOT,
@@ -37,21 +39,26 @@ from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.arguments import bounded
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros
 from kudu_storage.common.listing import unlisted
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.methods import NamedReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.scan_position import ScanPosition, not_ordered
 
 if TYPE_CHECKING:
     from kudu_storage.client.table import Table
     from kudu_storage.table.protocols import ScannerProtocol
 
 _Table = TypeVar("_Table", bound=OpenTable)
+_Item = TypeVar("_Item")
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
 SELECTIONS: Final = {"leader": LEADER_ONLY, "closest": CLOSEST_REPLICA, "first": FIRST_REPLICA}
@@ -177,6 +184,7 @@ class BaseScanner(ScanSettings[_Table]):
             self._spec = spec
         self._tablets = tablets
         self._scan: TableScan | None = None         # the last one opened, for its server and metrics
+        self._resumed: ScanPosition | None = None
 
     def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""
@@ -185,12 +193,44 @@ class BaseScanner(ScanSettings[_Table]):
         return self._set(limit=int(limit))
 
     def ordered(self, *, descending: bool = False) -> Self:
-        """Like set_fault_tolerant(). With `descending`, the same rows come in the opposite order.
+        """Return the rows of the whole table in primary key order, from one snapshot. The scan is fault-tolerant.
 
-        With set_limit(), a descending scan reads only the end of a key range.
-        It raises KuduNotSupported at a server of Apache Kudu, or of kudu-storage before 0.4.
+        With `descending`, the greatest key comes first. That raises KuduNotSupported at a server of Apache Kudu, or of
+        kudu-storage before 0.4.
         """
-        return self.set_fault_tolerant()._set(descending=bool(descending))
+        return self.set_fault_tolerant()._set(merges=True, descending=bool(descending))
+
+    def resume(self, position: str) -> Self:
+        """Continue after the last row that another scan returned, in the same order and at the same snapshot.
+
+        Predicates, bounds, the projection and the limit are not carried over; set them again.
+
+        Args:
+            position: The `position` of a scanner of this table, from any client.
+
+        Raises:
+            InvalidArgument: The position is invalid or belongs to another table. Reading raises it if another snapshot
+                or direction is also set, and raises KuduInvalidArgument if the position's history is gone.
+        """
+        found = ScanPosition(position)
+        if found.tablet_id != self.table.id or found.since is not None:
+            raise InvalidArgument(f"the scan position does not belong to table {self.table.name!r}",
+                                  advice="the table that was scanned, or a scan from the first row")
+        found.require_key_of(self.table.schema)
+        snapshot = bounded(found.snapshot, "the scan position's snapshot", 0, TIMESTAMP_MAX) or None
+        self.ordered(descending=self._spec.descending or found.is_descending)
+        self._resumed = found
+        return self._set(after=found.last_key, snapshot=self._spec.snapshot or snapshot)
+
+    def _new_scan(self, cluster: Cluster, *, counts: bool = False) -> TableScan:
+        spec, resumed = self._spec, self._resumed
+        if resumed is not None:
+            resumed.require_same_scan(has_same_snapshot=resumed.snapshot in (0, spec.snapshot),
+                                      is_descending=spec.descending)
+        if counts:
+            spec = replace(spec, columns=spec.columns.project([]))
+        kind = MergedScan if spec.merges and not counts else TableScan
+        return kind(cluster, self.table.info, spec, tablets=self._tablets)
 
     def set_timeout_ms(self, ms: int) -> Self:
         """Set the timeout for fetching each batch, in milliseconds."""
@@ -219,17 +259,13 @@ class BaseScanner(ScanSettings[_Table]):
         """Return the resources that the scan has used on the servers so far, by metric name."""
         return {name: 0 for name in _METRICS} | (self._scan.metrics.totals if self._scan is not None else {})
 
-    def _for_change(self, timeout: float | None) -> Self:
+    def _for_change(self, timeout: Duration | None) -> Self:
         """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
         timeout_s = required_timeout(timeout, "a change by predicate")
         return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True)
 
-    @property
-    def _counting_spec(self) -> ScanSpec:
-        return replace(self._spec, columns=self._spec.columns.project([]))
 
-
-class Scanner(BaseScanner["Table"]):
+class Scanner(BaseScanner["Table"], NamedReads):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
     The first read opens the scanner; its settings cannot change after that. A snapshot or read-your-writes scan leaves
@@ -245,6 +281,7 @@ class Scanner(BaseScanner["Table"]):
         self._creator = threading.get_ident()
         self._last_reader: int | None = None        # the thread that last began to read the cursor (U5)
         self._claimed: TableScan | None = None      # of the last cursor, once a reader has taken it over (U2)
+        self._failed_at: ScanPosition | None = None     # where a read of all rows began that returned none
         self._passes: WeakMembers[ScanPass] = WeakMembers()
         self._turn = threading.RLock()              # serializes the threads that share the scanner
         self._is_closed = False
@@ -282,18 +319,18 @@ class Scanner(BaseScanner["Table"]):
             scan_pass.keep_alive()
         return self
 
-    def _open_pass(self, spec: ScanSpec, is_read_whole: bool) -> ScanPass:
+    def _open_pass(self, is_read_whole: bool, counts: bool = False) -> ScanPass:
         client = self.table.client
-        scan_pass = ScanPass(client, TableScan(client.cluster, self.table.info, spec, tablets=self._tablets))
+        scan_pass = ScanPass(client, self._new_scan(client.cluster, counts=counts))
         scan_pass.open(is_read_whole=is_read_whole)
         self._passes.add(scan_pass)
-        if spec.read_mode == AT_SNAPSHOT:
+        if self._spec.read_mode == AT_SNAPSHOT:
             self._spec = replace(self._spec, snapshot=scan_pass.scan.snapshot)
         return scan_pass
 
     def _restart(self, is_read_whole: bool = False) -> ScanPass:
-        self._cursor = cursor = self._open_pass(self._spec, is_read_whole)
-        self._scan, self._claimed, self._last_reader = cursor.scan, None, None
+        self._cursor = cursor = self._open_pass(is_read_whole)
+        self._scan, self._claimed, self._last_reader, self._failed_at = cursor.scan, None, None, None
         self._was_read_in_parts = self._is_divided = self._is_closed = False
         return cursor
 
@@ -372,16 +409,39 @@ class Scanner(BaseScanner["Table"]):
 
     def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all remaining rows as a list of tuples."""
-        rows: list[tuple[Any, ...]] = []
-        for block in () if self._is_drained else self._claim().blocks(may_pause=False):
-            rows += block.to_tuples()
-        return rows
+        return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples)
+
+    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]]) -> list[_Item]:
+        """Read the remaining rows. After a failure the caller has none of them, so the position stays."""
+        items: list[_Item] = []
+        scan_pass = self._claim()
+        if isinstance(scan_pass.scan, MergedScan):
+            self._failed_at = scan_pass.scan.position(scan_pass.unread_count)
+        for block in scan_pass.blocks(may_pause=False):
+            items += items_of(block)
+        self._failed_at = None
+        return items
+
+    @property
+    def position(self) -> ScanPosition:
+        """The position after the last row that any method returned, for `resume()` on another scanner.
+
+        Raises:
+            InvalidArgument: Neither `ordered()` nor `resume()` was called.
+        """
+        if not self._spec.merges:
+            raise not_ordered()
+        with self._turn:
+            cursor = self._cursor if self._cursor or self._claimed else self._unread()
+            scan = self._claimed if cursor is None else cursor.scan
+            assert isinstance(scan, MergedScan)
+            return self._failed_at or scan.position(0 if cursor is None else cursor.unread_count)
 
     def blocks(self) -> Iterator[ColumnBlock]:
         """Iterate over the remaining rows as column blocks."""
         yield from self._share().blocks()
 
-    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+    def __iter__(self) -> Iterator[Row]:
         yield from self._share().rows()
 
     def count(self) -> int:
@@ -389,7 +449,7 @@ class Scanner(BaseScanner["Table"]):
         with self._turn:
             if self._is_closed:
                 raise scanner_closed()
-            scan_pass = self._open_pass(self._counting_spec, is_read_whole=True)
+            scan_pass = self._open_pass(is_read_whole=True, counts=True)
             if self._cursor is None:
                 self._scan = scan_pass.scan
         return sum(len(block) for block in scan_pass.blocks(may_pause=False))
@@ -399,7 +459,9 @@ class Scanner(BaseScanner["Table"]):
 
     def __copy__(self) -> Scanner:
         """Return an unopened scanner with the same settings."""
-        return Scanner(self.table, self._spec, self._tablets)
+        made = Scanner(self.table, self._spec, self._tablets)
+        made._resumed = self._resumed
+        return made
 
     def __enter__(self) -> Self:
         return self
@@ -410,7 +472,7 @@ class Scanner(BaseScanner["Table"]):
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:
         """Return all remaining rows in memory, in a form that any Arrow library can read."""
-        return ScanResult(self._spec.columns, list(self._claim().blocks(may_pause=False)))
+        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]))
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""

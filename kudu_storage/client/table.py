@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from kudu_storage.client.arrow_writes import write_frame
 from kudu_storage.client.direct_writes import DirectWrite
@@ -13,10 +13,12 @@ from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import Scanner
 from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record, UntruncatedRow
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.methods import TableReads, TableWrites, with_defaults
+from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import NewOperations, Operations, Outcomes, RowWrites
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
     from kudu_storage.table.result import Row
 
 
-@with_defaults(RowWrites, TableWrites, timeout=30.0, on_error="collect")
+@with_defaults(RowWrites, TableReads, TableWrites, timeout=30.0, on_error="collect")
 class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOperation], Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
@@ -72,19 +74,23 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)
 
-    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
         call = DirectWrite(self.client.cluster.writer, self.info, operations, required_timeout(timeout, "a write"))
         return outcomes_of(self.info, operations, self.client._run_direct(call))
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         return write_frame(self.client, self.info, data, op, timeout_s=required_timeout(timeout, "a write"),
                            error_limit=error_limit)
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> Scanner:
+    def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        client = self.client
+        return type(self)(client, client.run(self._add_missing_columns(client.cluster, columns, timeout)))
+
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
         return self.scan(change.predicates, change.key_names)._for_change(timeout)
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> Row | None:
+    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0) -> Row | None:
         """Return the row with this primary key, or None.
 
         Args:
@@ -100,14 +106,14 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
         return self.get_many([key], at=at, timeout=timeout)[0]
 
     def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
-                 timeout: float = 30.0) -> list[Row | None]:
+                 timeout: Duration = 30.0) -> list[Row | None]:
         """Like get(), for several keys: return a row or None for each, in the order given.
 
         All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
         """
         return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout))
 
-    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float = 30.0) -> bool:
+    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0) -> bool:
         """Return whether a row with this primary key exists. The arguments are those of get()."""
         return self.get(key, at=at, timeout=timeout) is not None
 
@@ -119,8 +125,8 @@ class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOper
         """Return the number of rows, now or at an earlier time. No row data is transferred."""
         return (self.scanner() if at is None else self.scanner().set_snapshot(hybrid_time_of(at))).count()
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0,
-                poll_interval: float = 0.5) -> ChangeStream:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
+                poll_interval: Duration = 0.5) -> ChangeStream:
         """Return the table's change stream: upserted rows, deleted keys, DDL and checkpoints.
 
         Args:

@@ -2,10 +2,10 @@
 from __future__ import annotations
 
 import asyncio
-import copy
 import functools
 import os
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -15,6 +15,7 @@ from kudu_storage.background.openings import open_in_thread
 from kudu_storage.background.tasks import shielded
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.time_limits import is_given_up, require_wanted
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.aio_transaction import AsyncTransaction
 from kudu_storage.embedded.read_api import column_of
@@ -24,17 +25,19 @@ from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods
+from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, Progress
+from kudu_storage.table.keyed_columns import KeyedColumns, with_key
 from kudu_storage.table.methods import At
+from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Operations, Outcomes, with_its_key
+from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import WriteQueue
-from kudu_storage.tablet.scans.open_scan import OpenScan
-from kudu_storage.tablet.scans.scanner import ScanSettings
+from kudu_storage.tablet.scans.scanner import ScanRequest, ScanSettings
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, enclosing_transaction, require_outside_block
 
 if TYPE_CHECKING:
@@ -42,6 +45,8 @@ if TYPE_CHECKING:
     from kudu_storage.table.protocols import AsyncTableProtocol
 
 _Batch = TypeVar("_Batch")
+# A batch, or None at the end, and an ordered scan's position after it.
+_Step = tuple[_Batch | None, ScanPosition | None]
 
 
 class AsyncScanner(ScanSettings, AsyncScanReads):
@@ -56,41 +61,55 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
 
     async def count(self) -> int:
         """Return the number of rows."""
-        open_scan = self._opening()
-        return await self._threads.read(lambda: open_scan().count())
+        tablet, request = self._tablet, self._request()
+        return await self._threads.read(lambda: tablet._scan_opener().open_scan(request).count())
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Batch]) -> _Batches[_Batch]:
-        open_scan = self._opening()
+        return _Batches(_steps(self._tablet, self._request(), made_of), self._threads, self._new_progress())
 
-        def batches() -> Iterator[_Batch]:
-            yield from map(made_of, iter(open_scan().reading().take, None))
+    def _request(self) -> ScanRequest:
+        """Return a copy of the present settings, for a scan that opens later."""
+        return super()._request()._replace(wanted=replace(self._wanted, predicates=list(self._wanted.predicates)))
 
-        return _Batches(batches(), self._threads)
 
-    def _opening(self) -> Callable[[], OpenScan]:
-        """Return a function that opens a scan with the present settings."""
-        tablet, wanted = self._tablet, copy.copy(self._wanted)
-        wanted.predicates = list(wanted.predicates)
-        request = self._request()._replace(wanted=wanted)
-        return lambda: tablet._scan_opener().open_scan(request)
+def _steps(tablet: Tablet, request: ScanRequest, made_of: Callable[[ColumnBlock], _Batch]) -> Iterator[_Step[_Batch]]:
+    opener, wanted = tablet._scan_opener(), request.wanted
+    if not wanted.ordered:
+        yield from ((made_of(block), None) for block in iter(opener.open_scan(request).reading().take, None))
+        return
+    # The key is read along, because reading it for `position` afterwards would block the loop.
+    names = None if wanted.names is None else with_key(opener.schema, wanted.names)
+    scan = opener.open_scan(request._replace(wanted=replace(wanted, names=names)))
+    added = set(names or ()).difference(wanted.names or ())
+    shown = scan.schema.project([name for name in scan.schema.names if name not in added])
+    columns = KeyedColumns(scan.columns, scan.schema, shown)
+    position_after = functools.partial(ScanPosition.of, opener.tablet_id, scan.op_index, scan.moment, request.since,
+                                       descending=wanted.is_descending)
+    position = position_after(wanted.after)
+    for block in iter(scan.reading().take, None):
+        position = position_after(columns.key_at(block, len(block) - 1))
+        yield made_of(columns.shown(block)), position
+    scan.close()
+    yield None, position
 
 
 class _Batches(Generic[_Batch]):
     """Fetches each batch in a thread. The scan's files are released with the last reference to its iterator."""
 
-    def __init__(self, batches: Iterator[_Batch], threads: Threads) -> None:
-        self._batches, self._threads = batches, threads
-        self._next: asyncio.Future[_Batch | None] | None = None     # It is kept after an error or a cancellation.
+    def __init__(self, batches: Iterator[_Step[_Batch]], threads: Threads, progress: Progress) -> None:
+        self._batches, self._threads, self._progress = batches, threads, progress
+        self._next: asyncio.Future[_Step[_Batch]] | None = None     # It is kept after an error or a cancellation.
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> _Batch:
-        fetching = self._next = self._next or self._threads.read(next, self._batches, None)
-        batch = await shielded(fetching)
+        fetching = self._next = self._next or self._threads.read(next, self._batches, (None, None))
+        batch, position = await shielded(fetching)
         if self._next is not fetching:      # Another task has taken it.
             return await anext(self)
         self._next = None
+        self._progress.position = position or self._progress.position
         if batch is None:
             raise StopAsyncIteration
         return batch
@@ -126,7 +145,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         """Open a tablet, for `async with` or `await`. The arguments and errors are those of `Tablet.open()`."""
         return _Opening(cls, path, lambda: Tablet.open(path, tablet_id, **options))
 
-    async def close(self, *, timeout: float | None = None) -> None:
+    async def close(self, *, timeout: Duration | None = None) -> None:
         """Complete the writes that this event loop has queued, and close the tablet. It is closed even if cancelled.
 
         Args:
@@ -181,11 +200,11 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         """Return a new scanner."""
         return AsyncScanner(self.blocking, self._threads.get())
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0) -> ChangeStream:
         """Return the tablet's change stream for `async for`, as `Tablet.changes()` does."""
         return self.blocking.changes(since, follow=follow, timeout=timeout)
 
-    async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
+    async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:
         timeout_s = seconds(timeout)
         reading = self._threads.get().read(lambda: self.blocking.get_many(keys, at=at, timeout=timeout_s))
         try:
@@ -196,7 +215,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         except TimeoutError:
             raise WaitTimeout(f"the lookup did not complete within {timeout_s:g} s") from None
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> _Batches[ColumnBlock]:
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> _Batches[ColumnBlock]:
         return self.scan(change.predicates, change.key_names)._limited(timeout)._batches(lambda block: block)
 
     # -- writing -------------------------------------------------------------------------------------------------------
@@ -208,10 +227,14 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
                            ) -> WriteOperation:
         return with_its_key(WriteOperation(kind, self.schema, record, expect))
 
+    async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        await self._threads.get().write(lambda: self.blocking._with_columns(columns, timeout), seconds(timeout))
+        return self
+
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self.blocking._new_batch(schema)
 
-    def transaction(self, *, timeout: float | None = None) -> AsyncTransaction:
+    def transaction(self, *, timeout: Duration | None = None) -> AsyncTransaction:
         """Return a serializable transaction for `async with`, with the arguments and errors of `Tablet.transaction()`.
 
             async with table.transaction() as t:
@@ -235,7 +258,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
             queue = self._write_queues[loop] = WriteQueue(self.blocking._new_batch, send, _timed_out)
         return queue
 
-    async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         def before_batch() -> bool:
             queue.note_progress()
             return is_given_up()

@@ -17,6 +17,7 @@ from kudu_storage.background.threads import sleep
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema
 from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
@@ -33,7 +34,7 @@ class TabletChangeStream(ChangeStream):
     """
 
     def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], has_lost: Callable[[AppliedPoint], bool],
-                 table_name: str, since: str | None, follow: bool, timeout: float) -> None:
+                 table_name: str, since: str | None, follow: bool, timeout: Duration) -> None:
         super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow))
         self._source, self._table_name, self._timeout_s = source, table_name, positive_seconds(timeout, "timeout")
         self._has_lost = has_lost

@@ -21,6 +21,7 @@ from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, WrongType
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
@@ -87,7 +88,7 @@ class TabletReading(TableReads[Scanner], Scannable):
         """Return a column for building predicates, as in `t["id"] >= 1`."""
         return column_of(self.schema, column)
 
-    def scanner(self, timeout: float | None = None) -> Scanner:
+    def scanner(self, timeout: Duration | None = None) -> Scanner:
         """Return a new scanner. `timeout` limits how long a snapshot scan waits for operations in flight."""
         return Scanner(self._scan_opener(), timeout)
 
@@ -96,7 +97,7 @@ class TabletReading(TableReads[Scanner], Scannable):
         source[0].require_usable()
         return LocalOpener(lambda: source)
 
-    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float | None = None
+    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration | None = None
             ) -> Row | None:
         """Return the row with this primary key, or None.
 
@@ -114,7 +115,7 @@ class TabletReading(TableReads[Scanner], Scannable):
             raise rows.explained(error)     # noqa: B904     # as a rule the same error
 
     def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
-                 timeout: float | None = None) -> list[Row | None]:
+                 timeout: Duration | None = None) -> list[Row | None]:
         """Like `get()`, for several keys: return a row or None for each, in the order given, all from one snapshot.
 
         Keys are looked up in key order, so neighbouring keys cost less.
@@ -126,7 +127,7 @@ class TabletReading(TableReads[Scanner], Scannable):
         except KuduStorageError as error:
             raise rows.explained(error)     # noqa: B904
 
-    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: float | None = None) -> bool:
+    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration | None = None) -> bool:
         """Return whether a row with this key exists, without reading its values. Arguments are as for `get()`."""
         rows, snapshot, view = self._read_point(at, timeout)
         try:
@@ -141,7 +142,7 @@ class TabletReading(TableReads[Scanner], Scannable):
             points = self._points = _point_reader(view.layout)
         return points
 
-    def _read_point(self, at: At, timeout: float | None = None) -> tuple[TabletRows, Snapshot, View]:
+    def _read_point(self, at: At, timeout: Duration | None = None) -> tuple[TabletRows, Snapshot, View]:
         rows, clock = self._source
         rows.require_usable()
         if timeout is not None:
@@ -151,7 +152,7 @@ class TabletReading(TableReads[Scanner], Scannable):
         moment = hybrid_time_of(at)
         return rows, *rows.read_point(lambda: clock.snapshot_at(moment, timeout))
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0) -> ChangeStream:
         """Return the tablet's change stream: upserted rows, deleted keys, schema changes and checkpoints.
 
         The stream of a read-only tablet sees later writes after each `refresh()`.

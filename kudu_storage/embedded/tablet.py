@@ -18,7 +18,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
@@ -30,6 +30,7 @@ from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.expiry.passes import Expiry
 from kudu_storage.embedded.expiry.thread import ExpiryThread, wait_for_ending
 from kudu_storage.embedded.expiry.ttl import Ttl
@@ -57,11 +58,12 @@ from kudu_storage.local_replica.lifecycle.recovery import lacks_alteration, log_
 from kudu_storage.process.forks import notice_fork
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
-from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.alterer import SchemaAlterer, adding
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_in, version_column_name
 from kudu_storage.table.methods import TableWrites
+from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import RowChange
@@ -156,7 +158,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                tablet_id: str | None = None, history_seconds: int | str | None = None,
                fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
                fs_target_data_dirs_per_tablet: int = DATA_DIRS_PER_TABLET, disk: Disk | None = None,
-               shared: bool = False, timeout: float | None = None, **options: Any) -> Tablet:
+               shared: bool = False, timeout: Duration | None = None, **options: Any) -> Tablet:
         """Durably create a table of one tablet, and open it. Formats a Kudu file system first if there is none.
 
         A Kudu master's limits apply: 300 columns, 256 bytes for a name or a comment, and 16 MiB for a block.
@@ -198,7 +200,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
-             disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: float | None = None,
+             disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
              allow_added_columns: bool = False, **options: Any) -> Tablet:
         """Open a tablet that `create()` or a Kudu server made, and replay its log.
 
@@ -492,7 +494,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         """
         return TableAlterer(self)
 
-    def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
+    def alter(self, alterer: SchemaAlterer, *, timeout: Duration | None = None) -> Schema:
         """Durably change the schema and return the new one. Writers wait; open scans keep their old schema.
 
         In-memory rows are flushed first. Operations created earlier map to the new columns by name, or else are
@@ -513,7 +515,16 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         require_no_transaction(self.tablet_id)
         return self._maintenance.alter(alterer, timeout=seconds(timeout))
 
-    def set_history_seconds(self, history_seconds: int | str, *, timeout: float | None = None) -> None:
+    def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        while missing := missing_columns(schema := self.schema, columns):
+            try:
+                self.alter(adding(missing), timeout=timeout)
+            except InvalidArgument:
+                if self.schema == schema:       # Otherwise another thread or process may have added one of them.
+                    raise
+        return self
+
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration | None = None) -> None:
         """Durably change the time for which overwritten row versions are kept; -1 means forever.
 
         A longer time does not bring back versions that were already dropped. This is an alteration of the table, with
@@ -523,8 +534,9 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         self._maintenance.set_history_seconds(checked_history_seconds(history_seconds), timeout=seconds(timeout))
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def new_session(self, flush_mode: str = "manual", timeout: float | None = None, *, buffer_size: int | str = "64MiB",
-                    error_limit: int = 1000, flush_interval: float = 1.0) -> Session:
+    def new_session(self, flush_mode: str = "manual", timeout: Duration | None = None, *,
+                    buffer_size: int | str = "64MiB",
+                    error_limit: int = 1000, flush_interval: Duration = 1.0) -> Session:
         """Return a write session with flush mode "manual", "sync" or "background" (see
         kudu_storage.tablet.writes.session).
 
@@ -556,7 +568,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self._writer().new_batch(schema)
 
-    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
         if not operations.is_atomic:
             return write_operations(self._writer(), operations, seconds(timeout))
         with self.transaction(timeout=timeout) as transaction:
@@ -564,16 +576,16 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
                 transaction.apply(operation)
         return {}
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int,
+    def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int,
                      is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
         return write_arrow(self._writer(), data, text(op, "op", '"upsert", "insert" and the like'),
                            timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"),
                            is_cancelled=is_cancelled)
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> Scanner:
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
         return self.scan(change.predicates, change.key_names)
 
-    def transaction(self, *, timeout: float | None = None) -> Transaction:
+    def transaction(self, *, timeout: Duration | None = None) -> Transaction:
         """Return a serializable transaction for a `with` block. Other writers wait during the block; readers do not.
 
             with tablet.transaction() as t:
@@ -604,7 +616,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         return self._leader
 
     # -- expiry --------------------------------------------------------------------------------------------------------
-    def expire_rows(self, *, timeout: float | None = None) -> int:
+    def expire_rows(self, *, timeout: Duration | None = None) -> int:
         """Delete the rows that are older than the `ttl` option allows, and return how many this call deleted.
 
         Args:
@@ -738,7 +750,7 @@ class ReadOnlyTablet(TabletView, Tablet):
 refuse(ReadOnlyTablet, methods=(
     "new_session", "apply_arrow", "upsert_arrow", "insert_arrow", "delete_arrow", "delete_where", "update_where",
     "new_table_alterer", "alter", "flush", "compact", "hold_files", "set_history_seconds", "expire_rows", "increment",
-    "transaction"), properties=("maintenance", "maintained"))
+    "transaction", "add_missing_columns"), properties=("maintenance", "maintained"))
 
 
 if TYPE_CHECKING:
@@ -757,7 +769,7 @@ class TableAlterer(SchemaAlterer):
         self._version_columns.append(name)
         return self
 
-    def alter(self, timeout: float | None = None) -> Tablet:
+    def alter(self, timeout: Duration | None = None) -> Tablet:
         """Apply all collected changes atomically. See `Tablet.alter()`."""
         self._tablet.alter(self, timeout=timeout)
         return self._tablet
@@ -797,7 +809,7 @@ def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None], 
     return tablet
 
 
-def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], timeout: float | None, *,
+def _open_shared(roots: ServerRoots, fs_metadata_dir: _Path, options: Mapping[str, Any], timeout: Duration | None, *,
                  is_new: bool, **arguments: Any) -> Tablet:
     """The owner may have another working directory and may outlast symbolic links, so it gets real paths."""
     timeout = seconds(timeout)

@@ -28,6 +28,7 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.opid import AppliedPoint, OpId
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.read_api import TabletReading
 from kudu_storage.errors import (
     Collected,
@@ -131,7 +132,7 @@ class FixedRows(TabletRows):
         """Return a time just after the view's newest operation. Nothing that refresh() adds is earlier."""
         return self.applied_timestamp + 1
 
-    def snapshot_at(self, timestamp: int, timeout: float | None = None) -> Snapshot:
+    def snapshot_at(self, timestamp: int, timeout: Duration | None = None) -> Snapshot:
         """Return the snapshot at a time that the view covers (O5). Raises InvalidArgument."""
         if timestamp < 0:
             raise InvalidArgument(f"{timestamp} is not a valid hybrid timestamp")

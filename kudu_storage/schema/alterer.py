@@ -132,7 +132,7 @@ class SchemaAlterer:
                            comment=comment)
         if immutable:
             spec.immutable()
-        self._steps.append(lambda columns, next_id: [*columns, _added(columns, spec, next_id)])
+        self._steps.append(lambda columns, next_id: [*columns, _added(columns, spec.build(), next_id)])
         return spec
 
     def alter_column(self, name: str, rename_to: str | None = None) -> ColumnChange:
@@ -184,6 +184,13 @@ class SchemaAlterer:
         return Schema(tuple(columns))
 
 
+def adding(added: list[ColumnSchema]) -> SchemaAlterer:
+    """Return the alteration that adds these columns."""
+    alterer = SchemaAlterer()
+    alterer._steps.append(lambda columns, next_id: [*columns, *(_added(columns, one, next_id) for one in added)])
+    return alterer
+
+
 def _position(columns: list[ColumnSchema], name: str) -> int:
     for position, column in enumerate(columns):
         if column.name == name:
@@ -196,8 +203,7 @@ def _require_free(columns: list[ColumnSchema], name: str) -> None:
         raise InvalidArgument(f"column {name!r} already exists")
 
 
-def _added(columns: list[ColumnSchema], spec: ColumnSpec, next_id: Callable[[], int]) -> ColumnSchema:
-    column = spec.build()
+def _added(columns: list[ColumnSchema], column: ColumnSchema, next_id: Callable[[], int]) -> ColumnSchema:
     _require_free(columns, column.name)
     if not column.nullable and column.read_default is None:
         raise InvalidArgument(f"new column {column.name!r} is not nullable, so it needs a default for the existing "

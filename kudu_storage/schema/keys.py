@@ -53,6 +53,11 @@ def prefix_end(prefix: bytes) -> bytes | None:
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
 
 
+def is_greatest_key(schema: Schema, encoded: bytes) -> bool:
+    """Whether no key can be above this one. Servers refuse to resume a scan after it."""
+    return not encoded.strip(b"\xff") and not any(column.type.is_binary for column in schema.key_columns)
+
+
 def decode_key(schema: Schema, encoded: bytes) -> list[bytes]:
     """The key cells of an encoded key. Raises BadFormat for bytes that no key encodes to."""
     cells = []

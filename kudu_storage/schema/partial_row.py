@@ -2,30 +2,32 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.cell_text import debug_text, type_name
 from kudu_storage.schema.plain_values import is_nan, pandas_row
 from kudu_storage.schema.raw_cells import any_cell_of, cell_of
+from kudu_storage.schema.records import Record as Record
+from kudu_storage.schema.records import check_positions, row_by_name
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 
 if TYPE_CHECKING:
+    from kudu_storage.schema.row_codec import RowOp
     from kudu_storage.schema.schema import Schema
 
-Record: TypeAlias = "Mapping[Any, Any] | Sequence[Any] | None"
 
-
-def _of_pandas(record: Any, schema: Schema) -> Any:
-    """Convert a pandas row to a dict by name. A named tuple whose names do not fit the table stays a sequence."""
-    named = pandas_row(record, schema)
+def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:
+    """Convert a record with names to a dict. A named tuple whose names do not fit the table stays a sequence."""
+    named = None if type(record) is list else pandas_row(record, schema)
     if named is None:
-        return record
+        return row_by_name(record, schema, kind)
     if not isinstance(record, tuple):
         return named
     keys = {column.name for column in schema.key_columns if not column.auto_incrementing}
     if keys <= named.keys() <= set(schema.names):
         return named
+    check_positions(record, schema, schema.names)
     nullable = {position for position, column in enumerate(schema) if column.nullable}
     return [None if position in nullable and is_nan(value) else value for position, value in enumerate(record)]
 
@@ -37,17 +39,21 @@ class PartialRow:
     __slots__ = ("schema", "values")
     _leniency = Leniency.TRUNCATED
 
-    def __init__(self, schema: Schema, record: Record = None) -> None:
+    def __init__(self, schema: Schema, record: Record = None, _kind: RowOp | None = None) -> None:
         self.schema = schema
         """The schema whose columns the row has."""
         self.values: list[Any] = [UNSET] * len(schema)
         if record is not None:
-            self.from_record(record)
+            self._set_columns(record, _kind)
 
     def from_record(self, record: Record) -> None:
-        """Set columns from a dict keyed by name or position, or from a sequence in column order."""
+        """Set columns from a dict keyed by name or position, an object with fields, or a sequence in column order."""
+        self._set_columns(record, None)
+
+    def _set_columns(self, record: Record, kind: RowOp | None) -> None:
+        """`kind` is that of the operation which the row is for."""
         if type(record) is not tuple and type(record) is not dict:
-            record = _of_pandas(record, self.schema)
+            record = _by_name(record, self.schema, kind)
         if isinstance(record, Mapping):
             for key, value in record.items():
                 self[key] = value

@@ -119,6 +119,11 @@ class PartitionSchema:
         lower, upper = (self.encode_range(row) for _, row in custom_range_bounds(pb.range_bounds, self.schema))
         return RangeHashSchema(lower, upper, _dimensions(pb.hash_schema, self.schema))
 
+    @property
+    def has_ranges_in_key_order(self) -> bool:
+        """Whether all primary keys of a range are below those of the next range."""
+        return self.range_columns == tuple(range(len(self.range_columns)))
+
     # -- which partition a row is in -----------------------------------------------------------------------------------
     def dimensions_at(self, range_key: bytes) -> tuple[HashDimension, ...]:
         """The hash dimensions of rows with these encoded range columns."""

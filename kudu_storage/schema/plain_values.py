@@ -8,6 +8,7 @@ import datetime
 import math
 from array import array
 from decimal import Decimal
+from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -36,6 +37,8 @@ def plain_value(value: Any) -> Any:
     kind = type(value)
     if kind in _PLAIN or value is None:
         return value
+    if isinstance(value, Enum) and not isinstance(value, (*_PLAIN,)):
+        return plain_value(value.value)
     library = kind.__module__.partition(".")[0]
     if library == "numpy":
         return _of_numpy(value, kind.__name__)

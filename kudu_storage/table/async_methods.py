@@ -3,27 +3,36 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.tasks import coroutine_function
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.times import Duration
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
 from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, Scans, arrow_operation, checked_report, summary
-from kudu_storage.table.operations import WriteOperation
+from kudu_storage.table.missing_columns import Columns
+from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.protocols import AsyncScannerProtocol
-from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, objects_of, pandas_frame, polars_frame, rows_of
 from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import RowWrites
+from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
 _Batch = TypeVar("_Batch", covariant=True)
+_Object = TypeVar("_Object")
 _Made = TypeVar("_Made")
 _Scanner = TypeVar("_Scanner", bound=AsyncScannerProtocol)
+_OBJECTS_AT_ONCE: Final = 512       # Constructors run Python code, so the event loop gets turns in between.
 
 
 class AsyncBatches(Protocol[_Batch]):
@@ -34,8 +43,17 @@ class AsyncBatches(Protocol[_Batch]):
     async def aclose(self) -> None: ...
 
 
+class Progress:
+    """How far the caller has read one pass. It stays None in an unordered scan."""
+
+    position: ScanPosition | None = None
+
+
 class AsyncScanReads:
     """The methods that read a scanner's rows. Each loop, and each of these methods, is a scan of its own."""
+
+    _resumed: ScanPosition | None
+    _progress = Progress()      # of the last pass that began
 
     @property
     def schema(self) -> Schema:
@@ -43,6 +61,32 @@ class AsyncScanReads:
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Made]) -> AsyncBatches[_Made]:
         raise NotImplementedError
+
+    def _new_progress(self) -> Progress:
+        self._progress = Progress()
+        return self._progress
+
+    @property
+    def position(self) -> ScanPosition:
+        """The position after the last row that the latest loop or read has returned, for `resume()`.
+
+        Raises:
+            InvalidArgument: The scan is not ordered, or has neither been read nor resumed.
+        """
+        if (position := self._progress.position or self._resumed) is None:
+            raise InvalidArgument("this scan has no position, because it is not ordered or has not been read",
+                                  advice="ordered(), and a read of its rows")
+        return position
+
+    async def _read_all(self, items_of: Callable[[ColumnBlock], list[_Made]]) -> list[_Made]:
+        """Read all rows. After a failure or a cancellation the caller has none of them, so the position stays."""
+        items: list[_Made] = []
+        batches = self._batches(items_of)
+        progress, self._progress = self._progress, Progress()
+        async for batch in batches:
+            items += batch
+        self._progress = progress
+        return items
 
     def blocks(self) -> AsyncIterator[ColumnBlock]:
         """Iterate over the rows as column blocks. Leaving the loop early closes the scan."""
@@ -57,19 +101,37 @@ class AsyncScanReads:
 
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
-        blocks = [block async for block in self.blocks()]
+        blocks = await self._read_all(lambda block: [block])
         return ScanResult(blocks[0].schema if blocks else self.schema, blocks)
 
     async def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all rows as a list of tuples."""
-        return [row async for batch in self.xbatches() for row in batch]
+        return await self._read_all(ColumnBlock.to_tuples)
 
     to_tuples = read_all_tuples
     """Another name of `read_all_tuples()`."""
 
     async def to_dicts(self) -> list[dict[str, Any]]:
         """Return all rows as dicts by column name."""
-        return [row async for batch in self for row in batch.to_dicts()]
+        return await self._read_all(lambda block: ScanResult(block.schema, [block]).to_dicts())
+
+    async def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+        return await self._read_all(rows_of)
+
+    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        objects: list[_Object] = []
+        pacer, result = Pacer(), await self.to_arrow()
+        progress, self._progress = self._progress, Progress()       # As in _read_all().
+        for block in result.blocks:
+            rows = block.to_tuples()
+            for first in range(0, len(rows), _OBJECTS_AT_ONCE):
+                objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE])
+                if pacer.is_due():
+                    await pacer.pause()
+        self._progress = progress
+        return objects
 
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
@@ -87,10 +149,10 @@ class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
     def _write_queue(self) -> WriteQueue:
         raise NotImplementedError
 
-    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+    def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
         return self._write_queue().write(operation, None if timeout is None else seconds(timeout))
 
-    def atomic_batch(self, *, timeout: float | None = None) -> AsyncAtomicBatch:
+    def atomic_batch(self, *, timeout: Duration | None = None) -> AsyncAtomicBatch:
         """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
         return AsyncAtomicBatch(self, lambda operations: self._write_queue().write_alone(operations, seconds(timeout)))
 
@@ -101,25 +163,34 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
     All writes take effect in the order of their calls, whenever they are awaited (write_queue.py).
     """
 
-    async def _get_many(self, keys: Iterable[Any], at: At, timeout: float | None) -> list[Row | None]:
+    async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:
         raise NotImplementedError
 
-    async def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         raise NotImplementedError
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> AsyncBatches[ColumnBlock]:
+    async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        raise NotImplementedError
+
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> AsyncBatches[ColumnBlock]:
         raise NotImplementedError
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    async def get(self, key: Any, *, at: At = None, timeout: float | None = None) -> Row | None:
+    async def get(self, key: Any, *, at: At = None, timeout: Duration | None = None) -> Row | None:
         """Return the row with this primary key, or None."""
         return (await self._get_many([key], at, timeout))[0]
 
-    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float | None = None) -> list[Row | None]:
+    async def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
+                         timeout: Duration | None = None) -> _Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        return None if (row := await self.get(key, at=at, timeout=timeout)) is None else row.as_object(cls)
+
+    async def get_many(self, keys: Iterable[Any], *, at: At = None,
+                       timeout: Duration | None = None) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
         return await self._get_many(keys, at, timeout)
 
-    async def contains(self, key: Any, *, at: At = None, timeout: float | None = None) -> bool:
+    async def contains(self, key: Any, *, at: At = None, timeout: Duration | None = None) -> bool:
         """Return whether a row with this primary key exists."""
         return await self.get(key, at=at, timeout=timeout) is not None
 
@@ -135,6 +206,14 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
         """Return all rows as dicts by column name."""
         return await self.scanner().to_dicts()
 
+    async def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+        return await self.scanner().to_rows()
+
+    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        return await self.scanner().to_objects(cls)
+
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame."""
         return await self.scanner().to_polars()
@@ -144,12 +223,13 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
         return await self.scanner().to_pandas()
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def _in_turn(self, work: Work[_Made], timeout: float | None) -> Coroutine[Any, Any, _Made]:
+    def _in_turn(self, work: Work[_Made], timeout: Duration | None) -> Coroutine[Any, Any, _Made]:
         """The work must not queue a write, which would wait for it."""
         return in_turn(self._write_queue, work, timeout)
 
     @coroutine_function
-    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise", timeout: float | None = None,
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
+                    timeout: Duration | None = None,
                     error_limit: int = ERROR_LIMIT, **former_names: str) -> Coroutine[Any, Any, WriteReport]:
         """Apply one operation for each row of a data frame or Arrow stream.
 
@@ -158,48 +238,88 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
         return self._in_turn(lambda: self._apply_arrow(data, op, on_error, timeout, error_limit, former_names), timeout)
 
     @coroutine_function
-    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
         return self._in_turn(lambda: self._summarized(data, "insert", on_error, timeout, error_limit), timeout)
 
     @coroutine_function
-    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Upsert rows. Otherwise like `insert_arrow()`."""
         return self._in_turn(lambda: self._summarized(data, "upsert", on_error, timeout, error_limit), timeout)
 
     @coroutine_function
-    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
         return self._in_turn(lambda: self._summarized(data, "delete", on_error, timeout, error_limit), timeout)
 
     @coroutine_function
-    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> Coroutine[Any, Any, int]:
+    def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
         """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
         return self._in_turn(lambda: self._change(lambda schema: RowChange.deleting(schema, where), timeout), timeout)
 
     @coroutine_function
     def update_where(self, where: Predicates, values: Mapping[str, Any], *,
-                     timeout: float | None = None) -> Coroutine[Any, Any, int]:
+                     timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
         values = dict(values) if isinstance(values, Mapping) else values
         return self._in_turn(lambda: self._change(lambda schema: RowChange.updating(schema, where, values), timeout),
                              timeout)
 
-    async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: float | None, error_limit: int,
+    async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: Duration | None, error_limit: int,
                            former_names: dict[str, str]) -> WriteReport:
         op = arrow_operation(op, on_error, former_names)
         return checked_report(await self._write_arrow(data, op, timeout, error_limit), on_error)
 
-    async def _summarized(self, data: Any, op: str, on_error: OnError, timeout: float | None, error_limit: int) -> Any:
+    async def _summarized(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,
+                          error_limit: int) -> Any:
         return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit, {}), on_error)
 
-    async def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+    async def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
         change = change_of(self._write_schema)
         async with contextlib.aclosing(self._scan_keys(change, timeout)) as keys:
             with change.running():
                 async for block in keys:
                     change.add(await self._write_arrow(change.frame([block]), change.kind, timeout, ERROR_LIMIT))
         return change.row_count
+
+    @coroutine_function
+    def add_missing_columns(self, columns: Columns, *, timeout: Duration | None = None) -> Coroutine[Any, Any, Self]:
+        """Add those of the columns that the table lacks, and return the table to use from now on."""
+        return self._in_turn(lambda: self._with_columns(columns, timeout), timeout)
+
+    @coroutine_function
+    def insert_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
+        """Insert a list of rows, and return their number."""
+        return self._write_list(RowList(self, RowOp.INSERT, records), timeout)
+
+    @coroutine_function
+    def upsert_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
+        """Upsert rows. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.UPSERT, records), timeout)
+
+    @coroutine_function
+    def update_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
+        """Update rows. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.UPDATE, records), timeout)
+
+    @coroutine_function
+    def delete_many(self, records: Iterable[Any], *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
+        """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.DELETE, records), timeout)
+
+    def _write_list(self, rows: RowList, timeout: Duration | None) -> Coroutine[Any, Any, int]:
+        async def write() -> int:
+            pacer = Pacer()
+            for record in rows.records:
+                rows.encode(record)
+                if pacer.is_due():
+                    await pacer.pause()
+            with rows.writing():
+                for request in rows.requests:
+                    rows.count(request, await self._write_queue().send(request, seconds(timeout)))
+            return rows.written_count
+
+        return self._in_turn(write, timeout)

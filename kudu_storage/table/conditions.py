@@ -11,6 +11,7 @@ from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb
 from kudu_storage.schema.cell_rules import fitting_value
 from kudu_storage.schema.raw_cells import any_cell_of
+from kudu_storage.schema.records import key_by_name
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Pairs of a column's index in the writer's schema and a raw cell, which is None for NULL.
@@ -40,6 +41,8 @@ def key_record(schema: Schema, key: Any) -> dict[str, Any]:
     if schema.key_column_count == 1 and type(key) in (int, str):        # The usual key needs no further check.
         return {schema.columns[0].name: key}
     names = schema.primary_keys()
+    if type(key) is not tuple and type(key) is not dict:
+        key = key_by_name(key, schema)
     values = key if isinstance(key, tuple | list | Mapping) else (key,)
     record = dict(values) if isinstance(values, Mapping) else dict(zip(names, values, strict=False))
     if len(values) != len(names) or record.keys() != set(names):

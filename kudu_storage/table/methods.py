@@ -10,19 +10,24 @@ from types import FunctionType
 from typing import Any, Final, Generic, Literal, NoReturn, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
-from kudu_storage.table.operations import WriteOperation
+from kudu_storage.table.missing_columns import Columns
+from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import ScanResult
+from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import Operations, Outcomes, RowWrites
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]
 ERROR_LIMIT: Final = 1000
+_Object = TypeVar("_Object")
 _Class = TypeVar("_Class", bound=type)
 
 
@@ -71,8 +76,31 @@ class Scans(Generic[_AnyScanner]):
                         advice="table.contains(key), or `name in table.schema.names`")
 
 
-class TableReads(Scans[_Scanner]):
-    """The methods that read a whole table."""
+class NamedReads:
+    """The methods of a blocking table or scanner that return the rows of its `to_arrow()` with their names."""
+
+    def to_arrow(self) -> ScanResult:
+        raise NotImplementedError
+
+    def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+        return self.to_arrow().to_rows()
+
+    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        return self.to_arrow().to_objects(cls)
+
+
+class TableReads(Scans[_Scanner], NamedReads):
+    """The methods that read a whole table, or an object."""
+
+    def get(self, key: Any, *, at: At = None, timeout: Any = None) -> Row | None:
+        raise NotImplementedError
+
+    def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
+                   timeout: Duration | None = None) -> _Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        return None if (row := self.get(key, at=at, timeout=timeout)) is None else row.as_object(cls)
 
     def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
@@ -97,31 +125,85 @@ class TableReads(Scans[_Scanner]):
 class TableWrites(RowWrites[None, dict[str, Any]]):
     """The methods that write rows, frames and changes by predicate."""
 
-    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
         """Write one request. The outcome of an atomic one is the error of its first failure, at position 0."""
         raise NotImplementedError
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int) -> WriteReport:
+    def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         raise NotImplementedError
 
-    def _scan_keys(self, change: RowChange, timeout: float | None) -> _KeyScan:
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> _KeyScan:
         raise NotImplementedError
 
-    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+    def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        raise NotImplementedError
+
+    def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
         operations = Operations(self._new_batch(operation.schema))
         operations.add(operation)
         return self._write_alone(operations, timeout)
 
-    def _write_alone(self, operations: Operations, timeout: float | None) -> Any:
+    def _write_alone(self, operations: Operations, timeout: Duration | None) -> Any:
         if isinstance(outcome := self._write_operations(operations, timeout).get(0), Exception):
             raise outcome
         return outcome
 
-    def atomic_batch(self, *, timeout: float | None = None) -> AtomicBatch:
+    def atomic_batch(self, *, timeout: Duration | None = None) -> AtomicBatch:
         """Return a batch for a `with` block, whose operations on one tablet are applied together or not at all."""
         return AtomicBatch(self, lambda operations: self._write_alone(operations, timeout))
 
-    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise", timeout: float | None = None,
+    def add_missing_columns(self, columns: Columns, *, timeout: Duration | None = None) -> Self:
+        """Add those of the columns that the table lacks, and return the table to use from now on.
+
+        Several processes may call it at once. A tablet returns itself. A cluster's table returns a new object, because
+        each keeps the schema that it was opened with.
+
+        Args:
+            columns: A dict of types or a class, as for `schema_of()`, or a schema.
+            timeout: Seconds to wait. By default a tablet has no limit, and a cluster's table has 30.
+
+        Raises:
+            InvalidArgument: A new column is a key, or neither is nullable nor has a default. Or a dict or a schema
+                gives an existing column another type. Nothing was added.
+        """
+        return self._with_columns(columns, timeout)
+
+    def insert_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> int:
+        """Insert a list of rows, and return their number. This is not atomic.
+
+        All rows are checked in memory before the first is written. For large loads, `insert_arrow()` is faster.
+
+        Args:
+            records: Any number of rows, each in a form that `insert()` takes.
+            timeout: As for `apply_arrow()`.
+
+        Raises:
+            RowErrors: Some rows were rejected, for example because their keys exist. All others were applied.
+        """
+        return self._write_list(RowList(self, RowOp.INSERT, records), timeout)
+
+    def upsert_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> int:
+        """Upsert rows. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.UPSERT, records), timeout)
+
+    def update_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> int:
+        """Update rows. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.UPDATE, records), timeout)
+
+    def delete_many(self, records: Iterable[Any], *, timeout: Duration | None = None) -> int:
+        """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
+        return self._write_list(RowList(self, RowOp.DELETE, records), timeout)
+
+    def _write_list(self, rows: RowList, timeout: Duration | None) -> int:
+        for record in rows.records:
+            rows.encode(record)
+        with rows.writing():
+            for request in rows.requests:
+                rows.count(request, self._write_operations(request, timeout))
+        return rows.written_count
+
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
+                    timeout: Duration | None = None,
                     error_limit: int = ERROR_LIMIT, **former_names: str) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream. They are durable and readable on return.
 
@@ -142,25 +224,25 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
         op = arrow_operation(op, on_error, former_names)
         return checked_report(self._write_arrow(data, op, timeout, error_limit), on_error)
 
-    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
         return summary(self.apply_arrow(data, "insert", on_error=on_error, timeout=timeout, error_limit=error_limit),
                        on_error)
 
-    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Upsert rows. Otherwise like `insert_arrow()`."""
         return summary(self.apply_arrow(data, "upsert", on_error=on_error, timeout=timeout, error_limit=error_limit),
                        on_error)
 
-    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: float | None = None,
+    def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
         return summary(self.apply_arrow(data, "delete", on_error=on_error, timeout=timeout, error_limit=error_limit),
                        on_error)
 
-    def delete_where(self, where: Predicates, *, timeout: float | None = None) -> int:
+    def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> int:
         """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
 
         Args:
@@ -173,14 +255,14 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
         """
         return self._change(lambda schema: RowChange.deleting(schema, where), timeout)
 
-    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float | None = None) -> int:
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration | None = None) -> int:
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`.
 
         Key columns and immutable columns cannot be updated.
         """
         return self._change(lambda schema: RowChange.updating(schema, where, values), timeout)
 
-    def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+    def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
         change = change_of(self._write_schema)
         with self._scan_keys(change, timeout) as scanner, change.running():
             return change.add(self._write_arrow(change.frame(scanner.blocks()), change.kind, timeout, ERROR_LIMIT))

@@ -9,6 +9,8 @@ from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.plain_values import pandas_row
+from kudu_storage.schema.records import Record as Record
+from kudu_storage.schema.records import row_by_name
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, expectation, values_of
@@ -18,7 +20,6 @@ KINDS: Final = {
     "insert_ignore": RowOp.INSERT_IGNORE, "upsert_ignore": RowOp.UPSERT_IGNORE, "update_ignore": RowOp.UPDATE_IGNORE,
     "delete_ignore": RowOp.DELETE_IGNORE,
 }
-Record = Mapping[str, Any] | Sequence[Any] | None
 FlushMode = Literal["sync", "background", "manual"]     # when a session sends its operations
 
 
@@ -41,7 +42,8 @@ class WriteOperation:
                 position = schema.find(name)
                 values[self._position(name) if position is None else position] = value
             return
-        record = pandas_row(record, schema) or record
+        if record is not None and type(record) is not tuple:
+            record = (type(record) is not list and pandas_row(record, schema)) or row_by_name(record, schema, kind)
         if record is None or isinstance(record, Mapping):
             self.values = [UNSET] * len(schema)
             for name, value in (record or {}).items():
@@ -49,7 +51,7 @@ class WriteOperation:
             return
         if isinstance(record, str | bytes) or not isinstance(record, Sequence):
             raise InvalidArgument(f"{record!r} is not a valid record",
-                                  advice="a dict, or a sequence of values in column order")
+                                  advice="a dict, a dataclass, a pydantic model, or the values in column order")
         if len(record) > len(schema):
             raise InvalidArgument(f"the record has {len(record)} values for {len(schema)} columns")
         self.values = [*record, *[UNSET] * (len(schema) - len(record))]

@@ -6,17 +6,20 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Literal, Protocol, Self, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, TypeVar, runtime_checkable
 
+from kudu_storage.common.times import Duration
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch, AtomicBatch
 from kudu_storage.table.methods import At, OnError
+from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult
 
+_Object = TypeVar("_Object")
 _Done = TypeVar("_Done", covariant=True)
 _Sums = TypeVar("_Sums", covariant=True)
 _Scanner = TypeVar("_Scanner", covariant=True)
@@ -67,6 +70,17 @@ class _ScanSettings(Protocol):
     def set_fault_tolerant(self) -> Self:
         """Return the rows of each tablet in primary key order."""
 
+    def ordered(self, *, descending: bool = False) -> Self:
+        """Return the rows of the whole table in primary key order, from one snapshot."""
+
+    if TYPE_CHECKING:       # In Python 3.11, isinstance() would evaluate it, which opens the scan or raises.
+        @property
+        def position(self) -> str:
+            """The position after the last row that an ordered scan has returned. Get it before close()."""
+
+    def resume(self, position: str, /) -> Self:
+        """Continue after another scanner's position, in the same order and at the same snapshot."""
+
     def set_timeout_ms(self, ms: int, /) -> Self:
         """Limit each wait for a server, or for the writes that a snapshot must include."""
 
@@ -101,8 +115,8 @@ class ScannerProtocol(_ScanSettings, Protocol):
     def xbatches(self) -> Iterator[list[tuple[Any, ...]]]:
         """Iterate over the rows in batches, each a list of tuples."""
 
-    def __iter__(self) -> Iterator[tuple[Any, ...]]:
-        """Iterate over the rows as tuples."""
+    def __iter__(self) -> Iterator[Row]:
+        """Iterate over the rows, which are tuples that can also be indexed by column name."""
 
     def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return the rows as a list of tuples."""
@@ -115,6 +129,12 @@ class ScannerProtocol(_ScanSettings, Protocol):
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """Return the rows as an Arrow C stream, which reads them batch by batch."""
+
+    def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+
+    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
 
     def to_polars(self) -> Any:
         """Return the rows as a polars.DataFrame."""
@@ -219,6 +239,12 @@ class AsyncScannerProtocol(_ScanSettings, Protocol):
     async def to_dicts(self) -> list[dict[str, Any]]:
         """Return all rows as dicts by column name."""
 
+    async def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+
+    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame."""
 
@@ -245,34 +271,34 @@ class _AnyTable(Protocol[_Done, _Sums, _Scanner]):
              limit: int | None = None) -> _Scanner:
         """Create and configure a scanner in one step."""
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = ...) -> Any:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = ...) -> Any:
         """Return the table's change stream."""
 
-    def insert(self, record: Record, *, timeout: float = ...) -> _Done:
+    def insert(self, record: Record, *, timeout: Duration = ...) -> _Done:
         """Insert one row."""
 
-    def upsert(self, record: Record, *, timeout: float = ...) -> _Done:
+    def upsert(self, record: Record, *, timeout: Duration = ...) -> _Done:
         """Insert one row, or update it if the key exists."""
 
-    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done:
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> _Done:
         """Set the given columns of the row that has the record's key."""
 
-    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: float = ...) -> _Done:
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> _Done:
         """Delete one row, given its key as for `get()`."""
 
-    def insert_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+    def insert_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
         """Insert one row unless its key exists."""
 
-    def upsert_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+    def upsert_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
         """Upsert one row, but leave the immutable columns of an existing row unchanged."""
 
-    def update_ignore(self, record: Record, *, timeout: float = ...) -> _Done:
+    def update_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
         """Update one row if its key exists."""
 
-    def delete_ignore(self, record: Any, *, timeout: float = ...) -> _Done:
+    def delete_ignore(self, record: Any, *, timeout: Duration = ...) -> _Done:
         """Delete one row if its key exists."""
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float = ...) -> _Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration = ...) -> _Sums:
         """Atomically add to columns of one row."""
 
 
@@ -284,13 +310,17 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     `on_error` differ, so the protocol requires it.
     """
 
-    def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None:
+    def get(self, key: Any, *, at: At = None, timeout: Duration = ...) -> Row | None:
         """Return the row with this primary key, or None."""
 
-    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]:
+    def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
+                   timeout: Duration = ...) -> _Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+
+    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = ...) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
 
-    def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool:
+    def contains(self, key: Any, *, at: At = None, timeout: Duration = ...) -> bool:
         """Return whether a row with this primary key exists."""
 
     def count(self, at: At = None) -> int:
@@ -302,32 +332,53 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     def to_dicts(self) -> list[dict[str, Any]]:
         """Return all rows as dicts by column name."""
 
+    def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+
+    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+
     def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame."""
 
     def to_pandas(self) -> Any:
         """Return all rows as a pandas.DataFrame."""
 
-    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: float = ...,
+    def add_missing_columns(self, columns: Columns, *, timeout: Duration = ...) -> Self:
+        """Add those of the columns that the table lacks, and return the table to use from now on."""
+
+    def insert_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Insert a list of rows, and return their number."""
+
+    def upsert_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Upsert rows. Otherwise like `insert_many()`."""
+
+    def update_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Update rows. Otherwise like `insert_many()`."""
+
+    def delete_many(self, records: Iterable[Any], *, timeout: Duration = ...) -> int:
+        """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
+
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: Duration = ...,
                     error_limit: int = ...) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream."""
 
-    def insert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+    def insert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
         """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
 
-    def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+    def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
         """Upsert rows."""
 
-    def delete_arrow(self, data: Any, *, on_error: OnError, timeout: float = ..., error_limit: int = ...) -> Any:
+    def delete_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
         """Delete rows by key."""
 
-    def delete_where(self, where: Predicates, *, timeout: float = ...) -> int:
+    def delete_where(self, where: Predicates, *, timeout: Duration = ...) -> int:
         """Delete the rows that match the predicates at a snapshot, and return their number."""
 
-    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int:
+    def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration = ...) -> int:
         """Set columns of the matching rows to the values of a dict by column name."""
 
-    def atomic_batch(self, *, timeout: float = ...) -> AtomicBatch:
+    def atomic_batch(self, *, timeout: Duration = ...) -> AtomicBatch:
         """Return a batch whose operations on one tablet are applied together or not at all."""
 
     def new_session(self, flush_mode: str = "manual") -> SessionProtocol:
@@ -370,13 +421,17 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
 class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], AsyncScannerProtocol], Protocol):
     """An `AsyncTablet`, or a table of the asyncio client. It needs no sessions, because it batches rows by itself."""
 
-    async def get(self, key: Any, *, at: At = None, timeout: float = ...) -> Row | None:
+    async def get(self, key: Any, *, at: At = None, timeout: Duration = ...) -> Row | None:
         """Return the row with this primary key, or None."""
 
-    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: float = ...) -> list[Row | None]:
+    async def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
+                         timeout: Duration = ...) -> _Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+
+    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = ...) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
 
-    async def contains(self, key: Any, *, at: At = None, timeout: float = ...) -> bool:
+    async def contains(self, key: Any, *, at: At = None, timeout: Duration = ...) -> bool:
         """Return whether a row with this primary key exists."""
 
     async def count(self, at: At = None) -> int:
@@ -388,33 +443,54 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
     async def to_dicts(self) -> list[dict[str, Any]]:
         """Return all rows as dicts by column name."""
 
+    async def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+
+    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame."""
 
     async def to_pandas(self) -> Any:
         """Return all rows as a pandas.DataFrame."""
 
-    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: float = ...,
+    async def add_missing_columns(self, columns: Columns, *, timeout: Duration = ...) -> Self:
+        """Add those of the columns that the table lacks, and return the table to use from now on."""
+
+    async def insert_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Insert a list of rows, and return their number."""
+
+    async def upsert_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Upsert rows. Otherwise like `insert_many()`."""
+
+    async def update_many(self, records: Iterable[Record], *, timeout: Duration = ...) -> int:
+        """Update rows. Otherwise like `insert_many()`."""
+
+    async def delete_many(self, records: Iterable[Any], *, timeout: Duration = ...) -> int:
+        """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
+
+    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: Duration = ...,
                           error_limit: int = ...) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream."""
 
-    async def insert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
+    async def insert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
 
-    async def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
+    async def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Upsert rows."""
 
-    async def delete_arrow(self, data: Any, *, on_error: OnError, timeout: float = ...,
+    async def delete_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Delete rows by key."""
 
-    async def delete_where(self, where: Predicates, *, timeout: float = ...) -> int:
+    async def delete_where(self, where: Predicates, *, timeout: Duration = ...) -> int:
         """Delete the rows that match the predicates at a snapshot, and return their number."""
 
-    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: float = ...) -> int:
+    async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration = ...) -> int:
         """Set columns of the matching rows to the values of a dict by column name."""
 
-    def atomic_batch(self, *, timeout: float = ...) -> AsyncAtomicBatch:
+    def atomic_batch(self, *, timeout: Duration = ...) -> AsyncAtomicBatch:
         """Return a batch whose operations on one tablet are applied together or not at all."""

@@ -1,17 +1,19 @@
 """What scans return: rows as values, and whole results as columns."""
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, KeysView, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.named_rows import named_rows, row_item
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.schema import Schema
 
+_Object = TypeVar("_Object")
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
 # pandas' types by pyarrow's names.
 _NULLABLE: Final = {"int8": "Int8Dtype", "int16": "Int16Dtype", "int32": "Int32Dtype", "int64": "Int64Dtype",
@@ -25,14 +27,19 @@ class Row(tuple[Any, ...]):
     _names: dict[str, int] = {}     # noqa: RUF012      # of the subclass that row_type() makes
     _columns: tuple[str, ...] = ()  # the same names; one object, which pickles of many rows hold once
 
-    def __getitem__(self, key: Any) -> Any:
-        if isinstance(key, str):
-            return tuple.__getitem__(self, self._names[key])
-        return tuple.__getitem__(self, key)
+    __getitem__ = row_item
+
+    def keys(self) -> KeysView[str]:
+        """Return the names of the columns, for `dict(row)` and `**row`. Iteration and `in` see the values."""
+        return self._names.keys()
 
     def as_dict(self) -> dict[str, Any]:
         """Return the row as a dict keyed by column name."""
         return dict(zip(self._names, self, strict=True))
+
+    def as_object(self, cls: type[_Object]) -> _Object:
+        """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
+        return objects_of(cls, self._columns, [self])[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _row, (self._columns, tuple(self))
@@ -41,6 +48,16 @@ class Row(tuple[Any, ...]):
 def row_type(schema: Schema) -> type[Row]:
     """Return the Row subclass for this schema."""
     return _type_of(tuple(schema.names))
+
+
+def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> list[_Object]:
+    from kudu_storage.schema import field_values  # Programs without objects start faster this way.
+
+    return field_values.objects_of(cls, names, rows)
+
+
+def rows_of(block: ColumnBlock) -> list[Row]:
+    return named_rows(block, row_type(block.schema))
 
 
 @lru_cache(maxsize=256)
@@ -104,6 +121,21 @@ class ScanResult:
         """Return the rows as dicts by column name."""
         return list(map(dict, map(zip, repeat(self.schema.names), chain.from_iterable(
             map(ColumnBlock.to_tuples, self.blocks)))))
+
+    def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+        return list(chain.from_iterable(map(rows_of, self.blocks)))
+
+    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, which validates them.
+
+        Fields are matched with columns by name. A column without a field is ignored, and a field without a column gets
+        its default.
+
+        Raises:
+            InvalidArgument: A required field has no column, or a value cannot be converted to its field's type.
+        """
+        return objects_of(cls, self.schema.names, list(chain.from_iterable(map(ColumnBlock.to_tuples, self.blocks))))
 
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"

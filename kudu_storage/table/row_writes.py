@@ -5,7 +5,9 @@ from collections.abc import Mapping, Sized
 from typing import Any, Generic, TypeVar
 
 from kudu_storage._native.rows.request import UNSET, RowBatch
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
@@ -107,18 +109,18 @@ class RowEncoding:
 class RowWrites(RowEncoding, Generic[_Done, _Sums]):
     """The methods that write one row. Those of a blocking table wait, and those for asyncio return an awaitable."""
 
-    def _write_row(self, operation: WriteOperation, timeout: float | None) -> Any:
+    def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
         raise NotImplementedError
 
-    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: float | None) -> _Done:
+    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
         done: _Done = self._write_row(self._checked_operation(kind, record, expect), timeout)
         return done
 
-    def insert(self, record: Record, *, timeout: float | None = None) -> _Done:
+    def insert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Insert one row. When the write has completed, the row is durable and readable.
 
         Args:
-            record: The row's values, as a dict or in column order.
+            record: A dict, a dataclass, a named tuple or a pydantic model, or the values in column order.
             timeout: Seconds to wait for the write. By default a tablet has no limit, and a cluster's table has 30.
 
         Raises:
@@ -127,12 +129,15 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
         """
         return self._write(RowOp.INSERT, record, None, timeout)
 
-    def upsert(self, record: Record, *, timeout: float | None = None) -> _Done:
+    def upsert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Insert one row, or update it if the key exists. Otherwise like `insert()`."""
         return self._write(RowOp.UPSERT, record, None, timeout)
 
-    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: float | None = None) -> _Done:
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None,
+               timeout: Duration | None = None) -> _Done:
         """Set the given columns of the row that has the record's key. Otherwise like `insert()`.
+
+        Of a pydantic model, only the fields that were given or assigned are written.
 
         Raises:
             RowNotFound: The key does not exist.
@@ -140,27 +145,27 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
         """
         return self._write(RowOp.UPDATE, record, expect, timeout)
 
-    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: float | None = None) -> _Done:
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration | None = None) -> _Done:
         """Delete one row, given its key as for `get()`. Otherwise like `update()`."""
         return self._write(RowOp.DELETE, key_as_record(record), expect, timeout)
 
-    def insert_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+    def insert_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Insert one row unless its key exists."""
         return self._write(RowOp.INSERT_IGNORE, record, None, timeout)
 
-    def upsert_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+    def upsert_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Upsert one row, but leave the immutable columns of an existing row unchanged."""
         return self._write(RowOp.UPSERT_IGNORE, record, None, timeout)
 
-    def update_ignore(self, record: Record, *, timeout: float | None = None) -> _Done:
+    def update_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Update one row if its key exists."""
         return self._write(RowOp.UPDATE_IGNORE, record, None, timeout)
 
-    def delete_ignore(self, record: Any, *, timeout: float | None = None) -> _Done:
+    def delete_ignore(self, record: Any, *, timeout: Duration | None = None) -> _Done:
         """Delete one row if its key exists."""
         return self._write(RowOp.DELETE_IGNORE, key_as_record(record), None, timeout)
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: float | None = None) -> _Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration | None = None) -> _Sums:
         """Atomically add to columns of one row. The result has their new values by name. NULL counts as 0.
 
         Reading a row takes longer with each change until a flush or compaction. Consecutive increments avoid that
@@ -195,5 +200,6 @@ def with_its_key(operation: WriteOperation) -> WriteOperation:
 
 def key_as_record(key: Any) -> Any:
     """Return the bare value of a single key column as a record, and any other form of a key as it is."""
-    is_value = isinstance(key, str | bytes | bytearray) or not (key is None or isinstance(key, Sized))
+    is_value = isinstance(key, int | str | bytes | bytearray) or not (
+        key is None or isinstance(key, Sized) or is_object(key))
     return (key,) if is_value else key

@@ -21,30 +21,53 @@ _DECIMAL_DIGITS_MAX: Final = 38
 _COLUMN: Final = re.compile(r"(\w+)(?: ?\( ?(\d{1,9})(?: ?, ?(\d{1,9}))? ?\))?(?: (key|not null))?")
 
 
-def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None) -> Schema:
+def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None, *,
+              types: Mapping[str, str] | None = None) -> Schema:
     """Return the schema for a new table, embedded or in a cluster. Its key columns come first.
 
         schema_of({"id": "int64 key", "name": "string not null", "price": "decimal(9, 2)"})
         schema_of(frame, primary_key=["host", "at"])
+        schema_of(User, primary_key="id", types={"age": "int16"})
 
     The types are bool, int8, int16, int32, int64, float, double, decimal(P, S), string, varchar(N), binary, date and
     timestamp, which Kudu calls unixtime_micros. For encodings, defaults and comments, use `schema_builder()`.
 
     Args:
         columns: The types by column name, each with an optional `key` or `not null`. Or an Arrow schema, or a table or
-            frame of pyarrow, polars, pandas or DuckDB.
+            frame of pyarrow, polars, pandas or DuckDB. Or the class of a dataclass, a named tuple or a pydantic model.
         primary_key: The key's columns, most significant first, unless `columns` marks them.
+        types: For a class, the column types of some fields, instead of those that follow from their annotations.
 
     Raises:
         InvalidArgument: A type or the key is not valid.
     """
     keys = [primary_key] if isinstance(primary_key, str) else list(primary_key or ())
+    defaults: dict[str, Any] = {}
+    key_advice = '{"id": "int64 key", ...}'
+    if isinstance(columns, type):
+        from kudu_storage.table.class_columns import columns_of
+
+        columns, defaults = columns_of(columns, types or {}, Schema(()))
+        key_advice = 'primary_key="id"'
+    elif types is not None:
+        raise InvalidArgument("types applies only to the fields of a class")
     if not isinstance(columns, Mapping) or hasattr(columns, "__arrow_c_schema__"):
         if not any(hasattr(columns, name) for name in ("__arrow_c_schema__", "__arrow_c_stream__")):
             raise WrongType(f"columns must be a dict of types, an Arrow schema or a data frame, not {columns!r:.80}")
         if not keys:
             raise InvalidArgument("a table needs a primary key column", advice='primary_key="id"')
         return schema_builder_from(columns, keys).build()
+    builder, marked = column_specs(columns, keys, defaults)
+    if marked and keys:
+        raise InvalidArgument("the key is given twice: by `key` in a column's type, and by primary_key")
+    if not marked and not keys:
+        raise InvalidArgument("a table needs a primary key column", advice=key_advice)
+    return builder.set_primary_keys(marked or keys).build()
+
+
+def column_specs(columns: Mapping[str, Any], keys: Sequence[str],
+                 defaults: Mapping[str, Any]) -> tuple[SchemaBuilder, list[str]]:
+    """Return a builder that has the columns of a dict of types, and the names of those that are marked `key`."""
     builder, marked = schema_builder(), []
     for name, text in columns.items():
         found = _COLUMN.fullmatch(" ".join(str(text).lower().split()))
@@ -55,14 +78,11 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None) -> S
         length, precision = (size, None) if found[1] == "varchar" else (None, size)
         kind = "unixtime_micros" if found[1] == "timestamp" else found[1]
         builder.add_column(name, kind, nullable=found[4] is None and name not in keys, length=length,
-                           precision=precision, scale=scale)
+                           precision=precision, scale=scale,
+                           default=None if name in keys or found[4] == "key" else defaults.get(name))
         if found[4] == "key":
             marked.append(name)
-    if marked and keys:
-        raise InvalidArgument("the key is given twice: by `key` in a column's type, and by primary_key")
-    if not marked and not keys:
-        raise InvalidArgument("a table needs a primary key column", advice='{"id": "int64 key", ...}')
-    return builder.set_primary_keys(marked or keys).build()
+    return builder, marked
 
 
 def schema_builder_from(data: Any, primary_keys: str | Sequence[str], *,

@@ -26,6 +26,7 @@ from kudu_storage.background.blocking import wrap_future
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.process.event_loop import current_loop, running_loop
 from kudu_storage.schema.schema import Schema
@@ -95,7 +96,8 @@ class _Turn(Generic[_T]):
                 timer.cancel()
 
 
-def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T], timeout: float | None) -> Coroutine[Any, Any, _T]:
+def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
+            timeout: Duration | None) -> Coroutine[Any, Any, _T]:
     """Give the work a place in the running loop's queue, and return a coroutine for its outcome, which has all errors.
 
     A coroutine that is created outside of the event loop that runs it gets its place when it starts.

@@ -17,6 +17,7 @@ from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.time_limits import limited
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
 from kudu_storage.wal.asyncio_support import sleep
 from kudu_storage.wal.consumer_positions import consumer_path
@@ -39,9 +40,9 @@ class ConsumedLog(Protocol):
     @property
     def _closed(self) -> bool: ...
 
-    def tail(self, from_index: int | None = None, timeout: float | None = None) -> Follower: ...
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> Follower: ...
 
-    def _tail_after(self, index: int, timestamp: int, timeout: float | None) -> Follower: ...
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> Follower: ...
 
     def _consumer_position(self, name: str, from_index: int | None) -> int: ...
 
@@ -55,7 +56,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
     closed or its process ends. It is a context manager.
     """
 
-    def __init__(self, log: ConsumedLog, name: str, from_index: int | None, timeout: float | None) -> None:
+    def __init__(self, log: ConsumedLog, name: str, from_index: int | None, timeout: Duration | None) -> None:
         self._path = consumer_path(log._path, name)
         self._timeout = seconds_of(timeout)
         self.name = name

@@ -31,6 +31,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.sizes import parse_bytes, whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     BadFormat,
     CalledWithin,
@@ -170,7 +171,7 @@ class Log(LogConsumers, LogAppender):
              disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
              when_full: str = "raise", shared: bool = False, key: bytes | None = None,
              archive: str | os.PathLike[str] | None = None,
-             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: float | None = None,
+             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: Duration | None = None,
              scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None) -> Log:
         """Open a log for appending and reading.
 
@@ -280,7 +281,7 @@ class Log(LogConsumers, LogAppender):
         """Like `open()`, with the same options, but without blocking the event loop. Cancelling closes the log."""
         return await open_in_thread(path, lambda: cls.open(path, **options))
 
-    def close(self, *, timeout: float | None = None) -> None:
+    def close(self, *, timeout: Duration | None = None) -> None:
         """Write and sync the queued entries, write the segment's footer, and unlock the directory. Idempotent.
 
         It also archives the remaining segments, if the log has an archive. If that fails, or makes no progress for 10
@@ -371,7 +372,7 @@ class Log(LogConsumers, LogAppender):
     def _append_many_with_room(self, payloads: list[Any], timeout_s: float | None = None) -> Append:
         return with_room(self, lambda writer: writer.append_many(payloads), timeout_s)
 
-    async def aappend(self, payload: Any, *, timeout: float | None = None) -> Append:
+    async def aappend(self, payload: Any, *, timeout: Duration | None = None) -> Append:
         """Append an entry and await its token. If the queue is full, wait for room without blocking the event loop.
 
         Tasks get room in the order of their arrival. One that is cancelled before that appends nothing.
@@ -387,13 +388,13 @@ class Log(LogConsumers, LogAppender):
             return await self.aappend_many([payload])
         return await self.aappend_many([payload], timeout=timeout)
 
-    async def aappend_many(self, payloads: Iterable[Any], *, timeout: float | None = None) -> Append:
+    async def aappend_many(self, payloads: Iterable[Any], *, timeout: Duration | None = None) -> Append:
         """Like `aappend()`, for a batch."""
         from kudu_storage.wal.log_waiters import append_in_line
 
         return await append_in_line(self, payload_list(payloads), seconds_of(timeout))
 
-    def flush(self, timeout: float | None = None) -> None:
+    def flush(self, timeout: Duration | None = None) -> None:
         """Wait until everything appended so far is acknowledged.
 
         Raises:
@@ -426,7 +427,7 @@ class Log(LogConsumers, LogAppender):
             if not self._closed and self._directory.is_own:
                 sync_log(self._path, self._writer, self._disk)
 
-    def flush_archive(self, timeout: float | None = None) -> None:
+    def flush_archive(self, timeout: Duration | None = None) -> None:
         """Close the active segment if it has entries, and wait until all that was appended so far is archived.
 
         Raises:
@@ -501,7 +502,7 @@ class Log(LogConsumers, LogAppender):
         """
         return self._writer.last
 
-    async def alast(self, *, timeout: float | None = None) -> OpId:
+    async def alast(self, *, timeout: Duration | None = None) -> OpId:
         """Like `last`, but await other processes, for at most `timeout` seconds. Raises WaitTimeout."""
         seconds_of(timeout)
         return self.last
@@ -585,7 +586,7 @@ class Log(LogConsumers, LogAppender):
         start = self._start(from_index, end)
         return self._reading.source(self._view), start, end, None if max_bytes is None else parse_bytes(max_bytes)
 
-    def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
         """Like `read()`, but continue with later entries as they are acknowledged. Supports `for` and `async for`.
 
         Args:

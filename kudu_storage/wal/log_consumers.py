@@ -14,6 +14,7 @@ from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import Collected, LogLocked, NotYetWritten
 from kudu_storage.wal.consumer import Consumer, take_turn
 from kudu_storage.wal.consumer_positions import ConsumerLag, ConsumerPositions, consumer_path, lags_of
@@ -34,11 +35,11 @@ class LogConsumers(ReadableLog):
 
         def get(self, index: int) -> Entry: ...
 
-        def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower: ...
+        def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower: ...
 
         def _require_directory(self) -> None: ...
 
-    def consumer(self, name: str, *, from_index: int | None = None, timeout: float | None = None) -> Consumer:
+    def consumer(self, name: str, *, from_index: int | None = None, timeout: Duration | None = None) -> Consumer:
         """Return an iterator like `tail()` that begins after the last entry committed under this name.
 
         A consumer is stored when it is first asked for. From then on log GC keeps its uncommitted entries, also while
@@ -53,7 +54,7 @@ class LogConsumers(ReadableLog):
         """
         return Consumer(self, name, from_index, timeout)
 
-    async def aconsumer(self, name: str, *, from_index: int | None = None, timeout: float | None = None) -> Consumer:
+    async def aconsumer(self, name: str, *, from_index: int | None = None, timeout: Duration | None = None) -> Consumer:
         """Like `consumer()`, but without blocking the event loop while the consumer is stored or looked up."""
         return await withdrawable(lambda: self.consumer(name, from_index=from_index, timeout=timeout))
 
@@ -114,7 +115,7 @@ class LogConsumers(ReadableLog):
             if self._consumers.commit(name, index + 1, is_current):
                 return
 
-    def _tail_after(self, index: int, timestamp: int, timeout: float | None) -> LogFollower:
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> LogFollower:
         return self.tail(None, timeout).begin_after(index, self._require_entry(index, timestamp))
 
     def _require_entry(self, index: int, timestamp: int) -> int:

@@ -19,6 +19,7 @@ from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     Collected,
     CorruptionError,
@@ -185,7 +186,7 @@ class LogView(ReadableLog):
         self._require_open()
         self._now = _take(self._path, self._tablet_id)
 
-    def close(self, *, timeout: float | None = None) -> None:
+    def close(self, *, timeout: Duration | None = None) -> None:
         seconds(timeout)
         self._closed = True
 
@@ -217,7 +218,7 @@ class LogView(ReadableLog):
     def prepare_batches(self, first: int, last: int, max_bytes: int, maker: Any) -> Any:
         raise self._refusal("prepare_batches()", "read()")
 
-    def tail(self, from_index: int | None = None, timeout: float | None = None) -> Any:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> Any:
         raise self._refusal("tail()", "read(), then refresh() and read() again from the next index")
 
     def _view(self) -> tuple[dict[str, Any], SegmentList]:

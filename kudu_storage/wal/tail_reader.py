@@ -23,6 +23,7 @@ from kudu_storage._native.wal.writer import LogWriter, seconds_of
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import given_up_when
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
@@ -42,7 +43,7 @@ _T = TypeVar("_T")
 class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     """The iterator that `Log.tail()` returns. Use it from one thread or task at a time."""
 
-    def __init__(self, log: Log, from_index: int | None, timeout: float | None) -> None:
+    def __init__(self, log: Log, from_index: int | None, timeout: Duration | None) -> None:
         self._log: Log | None = log             # None: ended
         self._from_index = from_index
         self._timeout = seconds_of(timeout)

@@ -2,7 +2,9 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
+import dataclasses
 import datetime
 import functools
 import inspect
@@ -267,3 +269,92 @@ async def test_only_the_asyncio_client_truncates_a_fraction_and_never_in_a_key(t
         async with table.atomic_batch() as batch:
             batch.delete((3.9,))
     assert await table.rows() == [(3, "three", 1 if truncates else None)]
+
+
+@pytest.mark.sampled
+@on_every_table
+async def test_pages_continue_at_their_snapshot_without_the_key_in_the_projection(table):
+    empty = table.target.scan().ordered()
+    assert await table.result(empty.to_dicts()) == []
+    await table.insert_arrow(frame(3, 1, 2), on_error="raise")
+    assert await table.result(table.target.scan().resume(empty.position).count()) == 0
+    page = table.target.scan(columns="n", limit=2).ordered()
+    for expected in ([{"n": 1}, {"n": 2}], [{"n": 3}], [], []):
+        assert await table.result(page.to_dicts()) == expected
+        await table.delete_ignore(3)
+        page = table.target.scan(columns="n", limit=2).resume(str(page.position))
+    with pytest.raises(InvalidArgument, match="not ordered"):
+        _ = table.target.scan().position
+
+
+@dataclasses.dataclass
+class Item:
+    name: list[str]
+    id: int
+
+
+@pytest.mark.sampled
+@on_every_table
+async def test_lists_of_dicts_and_objects_are_written_in_one_call(table):
+    assert await table.insert_many([]) == 0
+    assert await table.insert_many(iter([Item(["a"], 1), {"id": 2}, (3, "[]")]), timeout="30s") == 3
+    with pytest.raises((InvalidArgument, KeyError), match="index 1"):
+        await table.upsert_many([{"id": 4}, {"id": 5, "unknown": 0}])
+    with pytest.raises(RowErrors) as rejected:
+        await table.update_many([Item([], 4), Item(["b"], 2)])
+    assert [error.key for error in rejected.value.errors] == [{"id": 4}]
+    assert await table.get_object(Item, Item([], 1)) == Item(["a"], 1) and await table.get_object(Item, 4) is None
+    assert await table.delete_many([Item([], 1), 3]) == 2
+    assert await table.to_objects(Item) == [Item(["b"], 2)]
+    with pytest.raises(InvalidArgument, match="insert_many"):
+        await table.insert([{"id": 6}])
+    with pytest.raises(InvalidArgument, match="not a list of rows"):
+        await table.delete_many({"id": 2})
+
+
+@pytest.mark.slow
+@on_every_table
+async def test_a_long_list_reports_each_rejected_row(table):
+    reused = {}
+    with pytest.raises(RowErrors) as rejected:
+        await table.insert_many(reused.update(id=number % 10) or reused for number in range(12_000))
+    assert (rejected.value.count, await table.count()) == (11_990, 10)
+
+
+@pytest.mark.sampled
+@on_every_table
+async def test_values_with_names_never_land_in_another_named_column(table):
+    def named(**values):
+        return collections.namedtuple("Named", values)(**values)
+
+    await table.insert(named(n=10, id=1))
+    await table.insert(named(key=2, text="two"))
+    with pytest.warns(UserWarning, match="matched by position"):
+        await table.insert(named(id=3, text="three"))
+    with pytest.raises(InvalidArgument, match="another order"):
+        await table.insert(named(n=4, text="four"))
+    row, = await table.result(table.target.scan(table["id"] == 1, ["n", "id"]).to_rows())
+    assert dict(row) == {"n": 10, "id": 1} and await table.get(row) == (1, None, 10)
+    with pytest.warns(UserWarning, match="matched by position"):
+        assert await table.contains(named(n=2))
+    await table.delete(row)
+    await table.insert(row)
+    assert await table.rows() == [(1, None, 10), (2, "two", None), (3, "three", None)]
+
+
+@pytest.mark.slow
+@on_every_table
+async def test_missing_columns_are_added_once_although_several_callers_try(table):
+    ranked = dataclasses.make_dataclass("Ranked", [("rank", int, 7)], bases=(Item,))
+    await table.insert(Item([], 1))
+    add = table.target.add_missing_columns
+    for altered in await asyncio.gather(*(add(ranked) if table.is_async else asyncio.to_thread(add, ranked)
+                                          for _ in range(3))):
+        assert await table.result(altered.to_objects(ranked)) == [ranked([], 1, 7)]
+    for mistake in ({"n": "string"}, {"other": "int8 key"}, {"other": "int8 not null"}):
+        with pytest.raises(InvalidArgument):
+            await table.add_missing_columns({"unwanted": "string", **mistake})
+    await table.add_missing_columns(SCHEMA)
+    altered = await table.add_missing_columns({"id": "int64", "note": "varchar(5)"})
+    await table.result(altered.insert({"id": 2, "note": "new"}))
+    assert await table.result(altered.get(2)) == (2, None, None, 7, "new")

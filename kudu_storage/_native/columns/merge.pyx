@@ -157,10 +157,21 @@ cdef int _read_keys(BlockMerge self, MergeSource* source) noexcept nogil:
     elif _encode_keys(source.block, self.keys, self.key_count, &source.keys, &source.ends):
         return -1
     else:
+        if self.descending:
+            _invert(source.keys.data, source.keys.size)
         ends = <const size_t*> source.ends.data
         for row in range(source.row_count):
             prefixes[row] = key_prefix(source.keys.data + ends[row], ends[row + 1] - ends[row])
+    if self.descending and self.key_in_prefix:
+        _invert(source.prefixes.data, <size_t> source.row_count * sizeof(uint64_t))
     return 0
+
+
+cdef void _invert(uint8_t* data, size_t size) noexcept nogil:
+    """Inverted keys sort in the opposite order, provided that none is a prefix of another."""
+    cdef size_t i
+    for i in range(size):
+        data[i] ^= 0xff
 
 
 cdef void _free_keys(MergeSource* source) noexcept nogil:
@@ -307,7 +318,9 @@ cdef class BlockMerge:
         lower_keys: for each source an encoded key that none of its own is below, or None. It is begun when its turn comes.
         deleted_column: the last column that comes in is a diff scan's IS_DELETED.
         pulses: a source's empty block ends the block being merged, or is handed on: the caller gets to look at its clock.
+        descending: The sources and the result have the greatest key first. It excludes `lower_keys`.
     """
+    cdef bint descending
     cdef bint pulses
     cdef list iterators
     cdef list blocks                    # that the sources point into
@@ -328,11 +341,14 @@ cdef class BlockMerge:
     cdef int32_t pick_count
 
     def __cinit__(self, sources, schema, key_columns, batch_rows, *, columns=None, lower_keys=None,
-                  bint deleted_column=False, bint pulses=False):
+                  bint deleted_column=False, bint pulses=False, bint descending=False):
         cdef int32_t i, count = len(schema)
         cdef list chosen
         if batch_rows < 1 or not key_columns:
             raise InvalidArgument("a merge needs key columns and a batch size of at least one row")
+        if descending and lower_keys is not None:
+            raise InvalidArgument("a descending merge takes no lower keys")
+        self.descending = descending
         self.iterators = [iter(source) for source in sources]
         self.blocks = [None] * len(self.iterators)
         self.batch_rows = batch_rows
@@ -352,7 +368,7 @@ cdef class BlockMerge:
             if not 0 <= column < count:
                 raise InvalidArgument(f"key column {column} is out of range for {count} columns")
             self.keys[i].column = column
-            self.keys[i].last = i == len(key_columns) - 1
+            self.keys[i].last = i == len(key_columns) - 1 and not descending        # See _invert().
         self.key_count = len(key_columns)
         self.key_in_prefix = self.key_count == 1 and 0 < schema.columns[key_columns[0]].type.width_bytes <= PREFIX_BYTES
         for i, column in enumerate(chosen):

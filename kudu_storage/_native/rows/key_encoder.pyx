@@ -8,11 +8,17 @@ from kudu_storage._native.rows.layout cimport RowLayout
 from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
 
 from collections.abc import Mapping
+from datetime import date, datetime
+from decimal import Decimal
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.records import key_by_name
 
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
+
+# Keys of these types have no fields, and need no Python code to find that out.
+cdef frozenset NAMELESS = frozenset({int, str, bytes, list, dict, date, datetime, Decimal})
 
 
 cdef class KeyEncoder:
@@ -35,6 +41,8 @@ cdef class KeyEncoder:
 
     cpdef tuple cells_of(self, key):
         cdef int32_t i
+        if type(key) is not tuple and type(key) not in NAMELESS:
+            key = key_by_name(key, self.layout.schema)
         if not isinstance(key, (tuple, list)):
             key = (key,) if isinstance(key, (int, str)) or not isinstance(key, Mapping) else self._in_order(key)
         if len(key) != len(self.described):

@@ -8,6 +8,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.wal.entries import CachedBatch
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import LogPoisoned
 
 @final
@@ -34,7 +35,7 @@ class Append:
         """Whether the entries are as durable as the log's `durability` requires. Raises if the append failed."""
     def add_done_callback(self, callback: object, *, context: object = None) -> NoReturn:
         """Raises WrongType. `asyncio.wait()` calls it, and needs `asyncio.ensure_future(token)` instead."""
-    def wait(self, timeout: float | None = None) -> Append:
+    def wait(self, timeout: Duration | None = None) -> Append:
         """Block until the entries are acknowledged, and return this token.
 
         Raises `WaitTimeout` after `timeout` seconds. If no other thread is writing, this one writes and syncs the
@@ -43,7 +44,7 @@ class Append:
     def __await__(self) -> Generator[Any, None, Append]:
         """A token is no future, so `asyncio.wait()` needs `asyncio.ensure_future(token)`."""
 
-def seconds_of(timeout: float | None) -> float | None: ...
+def seconds_of(timeout: Duration | None) -> float | None: ...
 
 class LogAppender:
     """The native base class of `Log`, which implements appending."""
@@ -52,14 +53,14 @@ class LogAppender:
     _waits_for_room: bool
     _joined: Any
     def _append_without_writer(self, payloads: list[Any]) -> Append: ...
-    def append(self, payload: Buffer, *, timeout: float | None = None) -> Append:
+    def append(self, payload: Buffer, *, timeout: Duration | None = None) -> Append:
         """Queue one entry and return its token at once, without waiting for the disk.
 
         Args:
             timeout: Seconds to wait if the queue is full, whatever `when_full` says. Then it raises RequestWithdrawn,
                 which is a WaitTimeout, and has appended nothing.
         """
-    def append_many(self, payloads: Iterable[Buffer] | Buffer, *, timeout: float | None = None) -> Append:
+    def append_many(self, payloads: Iterable[Buffer] | Buffer, *, timeout: Duration | None = None) -> Append:
         """Queue several entries as one batch, which is acknowledged as a unit. `timeout` is as for `append()`.
 
         `payloads` may also be a two-dimensional buffer, such as a NumPy array, with an entry in each row.
@@ -123,9 +124,9 @@ class LogWriter:
     @property
     def segment_progress(self) -> tuple[int, float | None]: ...
     def set_header(self, header_after: bytes) -> None: ...
-    def flush(self, timeout: float | None = None) -> None: ...
+    def flush(self, timeout: Duration | None = None) -> None: ...
     def raise_if_lost(self) -> None: ...
-    def wait_written(self, index: int, timeout: float | None = None) -> None: ...
+    def wait_written(self, index: int, timeout: Duration | None = None) -> None: ...
     def notify_written(self, event_fd: int, index: int) -> bool: ...
     def forget(self, event_fd: int) -> None: ...
     def close(self, *, seal: bool = True) -> None: ...

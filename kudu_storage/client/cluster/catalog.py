@@ -2,9 +2,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import (
@@ -20,7 +22,7 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 if TYPE_CHECKING:
@@ -157,6 +159,22 @@ class Catalog:
             raise
         self._cluster.locations.forget(table.id)
 
+    async def add_columns(self, table: TableInfo, missing_in: Callable[[Schema], list[ColumnSchema]],
+                          deadline: Deadline) -> TableInfo:
+        """Add columns until the table lacks none, although others may add some too. Returns the table as it is then."""
+        while True:
+            table = await self._cluster.open_table(table.name, deadline, table_id=table.id)
+            if not (missing := missing_in(table.schema)):
+                return table
+            try:
+                await self.alter(table, partial(_put_columns, missing), deadline)
+            except ClusterError as error:
+                if error.code != statuses.ALREADY_PRESENT:
+                    raise
+                # The master shows the old schema until all tablets have the new one.
+                await deadline.pause(error, f"adding columns to {table.name}")
+                await self.until_altered(table.id, deadline)
+
     async def until_altered(self, table_id: str, deadline: Deadline) -> int:
         """Wait until no alteration of the table is in progress. Returns its schema version, which each one raises."""
         return int((await self._until_done("IsAlterTableDone", table_id, deadline)).schema_version)
@@ -197,6 +215,13 @@ def _features(schema: Schema, partitions: Partitions) -> list[int]:
 
 
 __all__ = ["ADD_DROP_RANGE_PARTITIONS", "Catalog", "ListedServer", "ListedTable"]
+
+
+def _put_columns(columns: list[ColumnSchema], request: pb.AlterTableRequestPB) -> list[int]:
+    for column in columns:
+        step = request.alter_schema_steps.add(type="ADD_COLUMN")
+        replace(column, id=None, write_default=None).to_pb(step.add_column.schema)
+    return [IMMUTABLE_COLUMN] if any(column.immutable for column in columns) else []
 
 
 def _advised(error: ClusterError) -> ClusterError:

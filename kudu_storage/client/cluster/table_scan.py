@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -29,6 +30,8 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, Table
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.errors import KuduNotFound, ServerTooBusy
 from kudu_storage.rpc.proxy import Answer
+from kudu_storage.schema.keys import decode_key, is_greatest_key
+from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.table.partition_pruner import Pruner
 
 if TYPE_CHECKING:
@@ -52,7 +55,22 @@ async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> Tab
 def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
     pruner = Pruner(found.partition_schema, spec.predicates)
     tablets = [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
+    if spec.merges:
+        return in_key_order(found.partition_schema, tablets, spec)
     return tablets[::-1] if spec.descending else tablets
+
+
+def in_key_order(partitions: PartitionSchema, tablets: Iterable[Tablet], spec: ScanSpec) -> list[Tablet]:
+    """Sort tablets by range in the scan's direction, and leave out those that can have no key after `spec.after`."""
+    found = sorted(tablets, key=lambda tablet: tablet.partition.range_start, reverse=spec.descending)
+    if spec.after is not None and not spec.descending and is_greatest_key(partitions.schema, spec.after):
+        return []
+    if spec.after is None or not partitions.has_ranges_in_key_order:
+        return found
+    reached = partitions.encode_range(decode_key(partitions.schema, spec.after))
+    if spec.descending:
+        return [tablet for tablet in found if tablet.partition.range_start <= reached]
+    return [tablet for tablet in found if not tablet.partition.range_end or reached < tablet.partition.range_end]
 
 
 def _was_too_busy_to_open(scan: TabletScan) -> bool:
@@ -80,6 +98,8 @@ class TableScan:
         self._limit = None if spec.limits_each_tablet else spec.limit
         self._at_once = 1 if (spec.by_key and not interleaved) or self._limit is not None else at_once
         self._deferred_count = 0                        # by which fewer tablets are read at a time (A6)
+        if tablets is not None and spec.merges:
+            tablets = in_key_order(table.partition_schema, tablets, spec)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
         self._cached_map: TabletMap | None = None       # that gave the tablets, if it is older than the scan (A7)
         self._with_rows: set[str] = set()               # the IDs of the tablets that have given rows
@@ -167,12 +187,19 @@ class TableScan:
             scan.start()
 
     def _scan_of(self, tablet: Tablet) -> TabletScan:
+        return TabletScan(self.cluster, self._table, tablet, self._tablet_spec(), self.metrics, self._refusing)
+
+    def _tablet_spec(self) -> ScanSpec:
         spec = self.spec
         if self.snapshot != spec.snapshot and spec.read_mode == AT_SNAPSHOT:
             spec = replace(spec, snapshot=self.snapshot)
         if self._limit is not None and self._rows:
             spec = replace(spec, limit=self._limit - self._rows)
-        return TabletScan(self.cluster, self._table, tablet, spec, self.metrics, self._refusing)
+        return spec
+
+    def hand_out(self, block: ColumnBlock) -> ColumnBlock:
+        """Return a batch as a scanner's user gets it. Any thread may call it, for each batch in turn."""
+        return block
 
     async def next_batch(self) -> ColumnBlock | None:
         """Return the next rows, or None at the end. Raises ClusterError. A cancelled caller loses no rows."""

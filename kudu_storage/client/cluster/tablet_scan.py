@@ -22,7 +22,7 @@ Runs on the event loop.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -43,10 +43,11 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.client.cluster.wire_predicates import may_match_nan, put_keys, put_predicate
-from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError
+from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError, ServerTooBusy
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy, typed_method
+from kudu_storage.schema.keys import is_greatest_key
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
@@ -92,10 +93,15 @@ class ScanSpec:
     rankings: Sequence[Ranking] = ()            # a hint; only for a scan without `by_key` and `limit`
     limits_each_tablet: bool = False            # `limit` counts the rows of each tablet, and not those of all
     rechecks: bool = False                      # return no row that matches only by a NaN (S11)
+    merges: bool = False                        # with `by_key`: the whole table is read in key order
+    after: bytes | None = None                  # with `merges`: the key of the last row that an earlier scan returned
 
     def doubtful(self, schema: Schema) -> list[Predicate]:
         """Return the predicates that the client evaluates again. `schema` is the table's."""
         return [one for one in self.predicates if self.rechecks and may_match_nan(schema, one)]
+
+
+_OnBusy = Callable[[], Awaitable[None]] | None
 
 
 class _ScanCall(NamedTuple):
@@ -119,7 +125,8 @@ class TabletScan:
         self._cluster, self._table, self._metrics = cluster, table, metrics
         self._scanner = b""                         # its id there; empty: none is open
         self._calls = 0                             # made for it
-        self._last_key: bytes | None = None
+        # In an ascending scan it replaces the lower bound, so it must not be below that.
+        self._last_key = spec.after if spec.descending or (spec.after or b"") >= spec.lower_key else None
         self._rows = 0                              # handed out
         self._columnar = True
         self._propagated = 0                        # the timestamp that the scan was opened with
@@ -154,16 +161,19 @@ class TabletScan:
             return True
         return (keep_alive := self._keep_alive) is not None and keep_alive.is_active
 
-    async def next_batch(self) -> ColumnBlock | None:
-        """Return the next rows, or None at the end. Raises ClusterError."""
+    async def next_batch(self, on_busy: _OnBusy = None) -> ColumnBlock | None:
+        """Return the next rows, or None at the end. Raises ClusterError.
+
+        `on_busy` is awaited before each retry at a server that was too busy to open a scanner.
+        """
         while not self._over:
-            if len(block := await self.next_response(Deadline(self.spec.timeout_s))):
+            if len(block := await self.next_response(Deadline(self.spec.timeout_s), on_busy)):
                 return block
         return None
 
-    async def next_response(self, deadline: Deadline) -> ColumnBlock:
+    async def next_response(self, deadline: Deadline, on_busy: _OnBusy = None) -> ColumnBlock:
         """Return the rows of the next response, possibly none. Do not call it once `is_over`. Raises ClusterError."""
-        block = self._taken(await self._next_response(deadline))
+        block = self._taken(await self._next_response(deadline, on_busy))
         if self._recheck is not None:
             block = self._recheck.apply(block, None if self.spec.limit is None else self.spec.limit - self._rows)
         self._rows += len(block)
@@ -207,6 +217,11 @@ class TabletScan:
         if self._scanner == scanner:
             raise failure
 
+    async def release(self) -> None:
+        """Close the scanner of an ordered scan, which opens another when it needs one. Rows in flight are kept."""
+        if (pending := self.pending) is None or (await asyncio.wait((pending,), timeout=PATIENCE_S))[0]:
+            await self._close_scanner(self._forget_scanner())
+
     async def close(self) -> None:
         """Close the scanner on the server, ignoring any error."""
         self._over = True
@@ -215,6 +230,9 @@ class TabletScan:
         if pending is not None:
             pending.cancel()
             await asyncio.gather(pending, return_exceptions=True)
+        await self._close_scanner(scanner)
+
+    async def _close_scanner(self, scanner: bytes) -> None:
         if scanner and self.server is not None:
             request = pb.ScanRequestPB(
                 scanner_id=scanner, call_seq_id=self._calls, batch_size_bytes=0, close_scanner=True)
@@ -225,7 +243,7 @@ class TabletScan:
     def _proxy(self, server: TabletServer) -> Proxy:
         return self._cluster.servers.proxy(server.address, TABLET_SERVER)
 
-    async def _next_response(self, deadline: Deadline) -> Answer:
+    async def _next_response(self, deadline: Deadline, on_busy: _OnBusy = None) -> Answer:
         """Return the next successful response, failing over between replicas as needed. It stays in `_ahead`."""
         what = f"scanning tablet {self.tablet.id} of {self._table.name}"
         while True:
@@ -240,6 +258,8 @@ class TabletScan:
             except RpcError as error:
                 call.response.cancel()
                 self._ahead = None
+                if on_busy is not None and isinstance(error, ServerTooBusy) and not self._scanner:
+                    await on_busy()
                 await self._after_rpc_error(error, server, deadline, what)
                 continue
             if not response.message.HasField("error"):
@@ -515,8 +535,10 @@ class TabletScan:
         if self._scanner and self.server is not None:
             self._send(self.server, None)
         block = block_of(self._columns, reply, response.sidecars)
-        if self.spec.descending and len(block):
+        if len(block) and (self.spec.descending or (self.spec.by_key and self._last_key is None)):
             self._last_key = reply.last_primary_key     # also the empty key, which servers do not send
+        if not (self._over or self._scanner or self.spec.descending) and self._last_key:        # after release()
+            self._over = is_greatest_key(self._table.schema, self._last_key)
         return block
 
 

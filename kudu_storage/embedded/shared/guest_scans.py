@@ -13,6 +13,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.time_limits import limited
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import Handle
 from kudu_storage.embedded.tablet import Tablet
@@ -108,7 +109,7 @@ class _GuestScan(OpenScan):
 class GuestChangeStream(ChangeStream):
     """The guest keeps the stream's state, so another owner repeats the round in progress, as after an error."""
 
-    def __init__(self, rows: GuestRows, since: str | None, follow: bool, timeout: float) -> None:
+    def __init__(self, rows: GuestRows, since: str | None, follow: bool, timeout: Duration) -> None:
         super().__init__(Rounds(rows.tablet_id, rows.description.table_name, since, follow=follow))
         self._link, self._timeout_s = rows.link, positive_seconds(timeout, "timeout")
         self._handle: Handle | None = None
@@ -127,7 +128,7 @@ class GuestChangeStream(ChangeStream):
 class OwnerChangeStream(GuestChangeStream):
     """Reads the owner's tablet directly. Once that has failed and is opened again, it goes on as a guest's stream."""
 
-    def __init__(self, own: Tablet, rows: GuestRows, since: str | None, follow: bool, timeout: float) -> None:
+    def __init__(self, own: Tablet, rows: GuestRows, since: str | None, follow: bool, timeout: Duration) -> None:
         super().__init__(rows, since, follow, timeout)
         self._direct: ChangeStream | None = own.changes(since, follow=follow, timeout=timeout)
         self._rounds = self._direct._rounds

@@ -11,6 +11,7 @@ from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared.call import Call
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.process.event_loop import running_loop
@@ -45,7 +46,7 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
         after: The index and timestamp of the entry before `from_index`, if the caller has read it.
     """
 
-    def __init__(self, log: TabletLog, from_index: int | None, timeout: float | None,
+    def __init__(self, log: TabletLog, from_index: int | None, timeout: Duration | None,
                  after: tuple[int, int] | None = None) -> None:
         self._log: TabletLog | None = log       # None once it has ended
         self._index, self._after = from_index, after

@@ -5,13 +5,14 @@ import contextlib
 import datetime
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kudu_storage.common.arguments import seconds, values_in
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.time_limits import limited
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared.guest_rows import Description, GuestRows
 from kudu_storage.embedded.shared.guest_scans import GuestChangeStream, GuestOpener, OwnerChangeStream
 from kudu_storage.embedded.shared.guest_transaction import GuestStaging
@@ -28,6 +29,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row, _row
@@ -185,7 +187,7 @@ class SharedTablet(Tablet):
     def _known_name(self) -> str:
         return self._guest.description.table_name if (own := self._own) is None else own.table_name
 
-    def _write_operations(self, operations: Operations, timeout: float | None) -> Outcomes:
+    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
         with limited(seconds(timeout)):
             while operations.is_atomic:
                 # A change of owner aborts the batch's transaction, which has then written nothing.
@@ -193,23 +195,23 @@ class SharedTablet(Tablet):
                     return super()._write_operations(operations, timeout)
             return super()._write_operations(operations, timeout)
 
-    def _write_arrow(self, data: Any, op: str, timeout: float | None, error_limit: int,
+    def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int,
                      is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
         with limited(seconds(timeout)):
             if self._own is None:
                 self._describe()
             return super()._write_arrow(data, op, timeout, error_limit, is_cancelled)
 
-    def _change(self, change_of: Callable[[Schema], RowChange], timeout: float | None) -> int:
+    def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
         with limited(seconds(timeout)):
             return super()._change(lambda _: change_of(self.schema), timeout)
 
     def _new_staging(self) -> Staging:
         return GuestStaging(self._guest) if (own := self._own) is None else own._new_staging()
 
-    def alter(self, alterer: SchemaAlterer, *, timeout: float | None = None) -> Schema:
+    def alter(self, alterer: SchemaAlterer, *, timeout: Duration | None = None) -> Schema:
         if (service := self._membership.local) is not None:
-            return service.alter(alterer, timeout)
+            return service.alter(alterer, seconds(timeout))
         if not isinstance(alterer, SchemaAlterer):
             raise WrongType(f"{alterer!r:.80} is not a table alterer", advice="new_table_alterer()")
         require_no_transaction(self.tablet_id)
@@ -222,12 +224,16 @@ class SharedTablet(Tablet):
             self._describe()
         return schema
 
-    def set_history_seconds(self, history_seconds: int | str, *, timeout: float | None = None) -> None:
+    def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        with limited(seconds(timeout)):
+            return super()._with_columns(columns, timeout)
+
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration | None = None) -> None:
         require_no_transaction(self.tablet_id)
         self._call("set_history_seconds", history_seconds=checked_history_seconds(history_seconds),
                    timeout=seconds(timeout))
 
-    def expire_rows(self, *, timeout: float | None = None) -> int:
+    def expire_rows(self, *, timeout: Duration | None = None) -> int:
         require_no_transaction(self.tablet_id)
         return int(self._call("expire_rows", timeout=seconds(timeout)))
 
@@ -240,7 +246,7 @@ class SharedTablet(Tablet):
         return list(self._call("compact", budget=parse_bytes(budget)))
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def scanner(self, timeout: float | None = None) -> Scanner:
+    def scanner(self, timeout: Duration | None = None) -> Scanner:
         if self._own is None:
             with limited(seconds(timeout)):
                 self._guest.describe()
@@ -249,7 +255,7 @@ class SharedTablet(Tablet):
     def _scan_opener(self) -> ScanOpener:
         return GuestOpener(self._guest) if (own := self._own) is None else own._scan_opener()
 
-    def get(self, key: Any, *, at: _At = None, timeout: float | None = None) -> Row | None:
+    def get(self, key: Any, *, at: _At = None, timeout: Duration | None = None) -> Row | None:
         link = self._membership.link
         if link.local is None and at is None and timeout is None \
                 and (found := link.ask("get", self._plain(key))) is not None:
@@ -259,14 +265,14 @@ class SharedTablet(Tablet):
         row: Row | None = self._look_up("get", self._plain(key), at, timeout)
         return row
 
-    def get_many(self, keys: Iterable[Any], *, at: _At = None, timeout: float | None = None) -> list[Row | None]:
+    def get_many(self, keys: Iterable[Any], *, at: _At = None, timeout: Duration | None = None) -> list[Row | None]:
         if (own := self._own) is not None:
             return own.get_many(keys, at=at, timeout=timeout)
         rows = self._guest
         wanted = values_in(keys, "keys", "get_many([key])", rows.schema.primary_keys())
         return list(self._look_up("get_many", [rows.plain_key(key) for key in wanted], at, timeout))
 
-    def contains(self, key: Any, *, at: _At = None, timeout: float | None = None) -> bool:
+    def contains(self, key: Any, *, at: _At = None, timeout: Duration | None = None) -> bool:
         if (service := self._membership.local) is not None:
             return service.tablet.contains(key, at=at, timeout=timeout)
         key = self._plain(key)
@@ -276,11 +282,11 @@ class SharedTablet(Tablet):
     def _plain(self, key: Any) -> object:
         return key if type(key) is int or type(key) is str else self._guest.plain_key(key)
 
-    def _look_up(self, name: str, keys: object, at: _At, timeout: float | None) -> Any:
+    def _look_up(self, name: str, keys: object, at: _At, timeout: Duration | None) -> Any:
         with limited(seconds(timeout)):
             return self._membership.link.call("look_up", name, keys, _hybrid_time(at))
 
-    def changes(self, since: str | None = None, *, follow: bool = True, timeout: float = 30.0) -> ChangeStream:
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0) -> ChangeStream:
         if (own := self._own) is not None:
             return self._keeping(OwnerChangeStream(own, self._guest, since, follow, timeout))
         self._guest.require_usable()

@@ -13,6 +13,7 @@ from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared import log_service
 from kudu_storage.embedded.shared.link import Handle, Link
 from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
@@ -69,7 +70,7 @@ class TabletLog(Log):
     def _note_exception(self) -> None:
         """Do nothing: the tablet reports its own losses."""
 
-    def flush(self, timeout: float | None = None) -> None:
+    def flush(self, timeout: Duration | None = None) -> None:
         link = self._link
         if (service := self._membership.local) is not None:
             service.log.flush(timeout)
@@ -80,7 +81,7 @@ class TabletLog(Log):
         link.raise_unreported()
         call.result()
 
-    def flush_archive(self, timeout: float | None = None) -> None:
+    def flush_archive(self, timeout: Duration | None = None) -> None:
         if (service := self._membership.local) is not None:
             service.log.flush_archive(timeout)
             return
@@ -110,7 +111,7 @@ class TabletLog(Log):
                 return getattr(view, name)
         return self._forward(name)
 
-    async def alast(self, *, timeout: float | None = None) -> OpId:
+    async def alast(self, *, timeout: Duration | None = None) -> OpId:
         timeout_s = seconds_of(timeout)
         if (service := self._membership.local) is not None:
             return service.log.last
@@ -134,12 +135,12 @@ class TabletLog(Log):
             return service.log.read_batches(first, last, max_bytes)
         return list(self._link.call("read_batches", first, last, max_bytes))
 
-    def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
         if (service := self._membership.local) is not None:
             return _keeping(self, service.log.tail(from_index, timeout))
         return cast(LogFollower, GuestFollower(self, _index(from_index), timeout))
 
-    def _tail_after(self, index: int, timestamp: int, timeout: float | None) -> LogFollower:
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> LogFollower:
         if (service := self._membership.local) is not None:
             return service.log._tail_after(index, timestamp, timeout)
         return cast(LogFollower, GuestFollower(self, index + 1, timeout, (index, timestamp)))

@@ -71,16 +71,10 @@ class LocalOpener:
     @staticmethod
     def _check_resumed(request: ScanRequest) -> None:
         """Raise InvalidArgument if a resumed scan asks for a different snapshot than its position has."""
-        resumed = request.resumed
-        if resumed is None:
-            return
-        if request.mode != "snapshot" or request.at not in (None, resumed.snapshot) or request.since != resumed.since:
-            raise InvalidArgument("a resumed scan must use the snapshot of its position, but a different snapshot "
-                                  "was requested",
-                                  advice="resume() without set_snapshot(), set_diff() and set_read_mode()")
-        if request.wanted.is_descending != resumed.is_descending:
-            raise InvalidArgument("a resumed scan must keep the direction of its position",
-                                  advice="resume() without ordered()")
+        if (resumed := request.resumed) is not None:
+            resumed.require_same_scan(is_descending=request.wanted.is_descending, has_same_snapshot=(
+                request.mode == "snapshot" and request.at in (None, resumed.snapshot)
+                and request.since == resumed.since))
 
     def _at_time(self, request: ScanRequest) -> Snapshot:
         clock = self._clock

@@ -25,15 +25,17 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.arguments import bounded, items, milliseconds, seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
-from kudu_storage.errors import CorruptionError, InvalidArgument, WrongType
-from kudu_storage.schema.keys import decode_key, encoded_key_of
+from kudu_storage.common.times import Duration
+from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
+from kudu_storage.table.methods import NamedReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.scan_position import ScanPosition, not_ordered
 from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted
 from kudu_storage.tablet.scans.scan_cursor import Reading
-from kudu_storage.tablet.scans.scan_position import ScanPosition
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.view import View
@@ -74,7 +76,7 @@ class ScanOpener(Protocol):
 class ScanSettings:
     """The settings that the blocking scanner and the one for asyncio share. Each setter returns the scanner."""
 
-    def __init__(self, opener: ScanOpener, timeout: float | None) -> None:
+    def __init__(self, opener: ScanOpener, timeout: Duration | None) -> None:
         self._opener = opener
         self._timeout = seconds(timeout)
         self._wanted = Wanted()
@@ -89,7 +91,7 @@ class ScanSettings:
     def _request(self) -> ScanRequest:
         return ScanRequest(self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout)
 
-    def _limited(self, timeout: float | None) -> Self:
+    def _limited(self, timeout: Duration | None) -> Self:
         self._timeout = seconds(timeout)
         return self
 
@@ -216,34 +218,7 @@ class ScanSettings:
         self._wanted.is_descending = bool(descending)
         return self
 
-    @property
-    def schema(self) -> Schema:
-        """The schema of the returned rows."""
-        names = self._wanted.names
-        read = self._opener.schema if names is None else self._opener.schema.project(names)
-        return read if self._since is None else with_deleted_column(read, DELETED_COLUMN)
-
-    def get_projection_schema(self) -> Schema:
-        """Return the schema of the returned rows."""
-        return self.schema
-
-
-class Scanner(ScanSettings):
-    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot.
-
-    The first read opens it too. Iteration and the methods that return all rows give the same rows each time, whereas
-    `next_batch()` and `xbatches()` continue where they stopped. On Ctrl-C, `pyarrow.table(scanner)` raises OSError,
-    because Arrow's stream interface carries only an error's text; `to_arrow()` raises KeyboardInterrupt.
-    """
-
-    def __init__(self, opener: ScanOpener, timeout: float | None = None) -> None:
-        super().__init__(opener, timeout)
-        self._scan: OpenScan | None = None
-        self._passage: Reading | None = None            # of has_more_rows() and next_batch()
-        self._reading_in_use: Reading | None = None     # the one that handed out the last row
-        self._closed = False
-
-    def resume(self, position: ScanPosition | str) -> Scanner:
+    def resume(self, position: ScanPosition | str) -> Self:
         """Continue after the last row that another scan returned, in the same order and at the same snapshot.
 
         Predicates, bounds, the projection and the limit are not carried over; set them again. The other scan may have
@@ -263,14 +238,40 @@ class Scanner(ScanSettings):
             raise InvalidArgument(f"the scan position belongs to tablet {found.tablet_id}, but this is tablet "
                                   f"{self._opener.tablet_id}",
                                   advice="a replica of that tablet")
-        if found.last_key is not None:
-            _check_key(self._opener.schema, found.last_key)
+        found.require_key_of(self._opener.schema)
         if self._since is None:
             self._since = found.since
         self._wanted.is_descending |= found.is_descending
         self._wanted.ordered, self._wanted.after = True, found.last_key
         self._mode, self._resumed = "snapshot", found
         return self
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the returned rows."""
+        names = self._wanted.names
+        read = self._opener.schema if names is None else self._opener.schema.project(names)
+        return read if self._since is None else with_deleted_column(read, DELETED_COLUMN)
+
+    def get_projection_schema(self) -> Schema:
+        """Return the schema of the returned rows."""
+        return self.schema
+
+
+class Scanner(ScanSettings, NamedReads):
+    """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot.
+
+    The first read opens it too. Iteration and the methods that return all rows give the same rows each time, whereas
+    `next_batch()` and `xbatches()` continue where they stopped. On Ctrl-C, `pyarrow.table(scanner)` raises OSError,
+    because Arrow's stream interface carries only an error's text; `to_arrow()` raises KeyboardInterrupt.
+    """
+
+    def __init__(self, opener: ScanOpener, timeout: Duration | None = None) -> None:
+        super().__init__(opener, timeout)
+        self._scan: OpenScan | None = None
+        self._passage: Reading | None = None            # of has_more_rows() and next_batch()
+        self._reading_in_use: Reading | None = None     # the one that handed out the last row
+        self._closed = False
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def open(self) -> Scanner:
@@ -386,8 +387,7 @@ class Scanner(ScanSettings):
             InvalidArgument: The scan is unordered, so no row marks what is left.
         """
         if not self._wanted.ordered:
-            raise InvalidArgument("this scan cannot be resumed, because it is not ordered",
-                                  advice="ordered() before opening the scanner")
+            raise not_ordered()
         scan = self._opened() if self._scan is None else self._scan     # also when it is closed
         return ScanPosition.of(self._opener.tablet_id, scan.op_index, scan.moment, self._since,
                                scan.last_key(self._reading_in_use), descending=self._wanted.is_descending)
@@ -422,7 +422,7 @@ class Scanner(ScanSettings):
         raise WrongType("a scanner cannot be pickled or copied",
                         advice="send scanner.position and use resume(), or send the rows")
 
-    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+    def __iter__(self) -> Iterator[Row]:
         """Iterate over all rows, or those that `next_batch()` left."""
         reading = self._reading_in_use = self._whole()
         return reading.tuples()
@@ -508,14 +508,6 @@ def scan_view(view: View, layout: RowLayout, snapshot: Snapshot, *, ordered: boo
         return RowScan(view.memrowsets, layout, [snapshot] * len(view.memory), batch_rows, lower=lower, upper=upper)
     return scan_stores(view.rowsets, view.memrowsets, layout, snapshot, tablet_schema=view.schema, ordered=ordered,
                        lower=lower, upper=upper, batch_rows=batch_rows)
-
-
-def _check_key(schema: Schema, key: bytes) -> None:
-    try:
-        decode_key(schema, key)
-    except CorruptionError as error:
-        raise InvalidArgument("the scan position belongs to a table with a different primary key: "
-                              f"{error.detail}") from None
 
 
 def _position(schema: Schema, name: str) -> int:

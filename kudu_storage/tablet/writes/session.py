@@ -31,9 +31,10 @@ from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.threads import Timer
-from kudu_storage.common.arguments import bounded, milliseconds
+from kudu_storage.common.arguments import bounded, milliseconds, seconds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -172,7 +173,7 @@ class Session(NewOperations[WriteOperation]):
         elif self._mode == "background" and self._timer is None:
             self._start_timer()
 
-    def flush(self, timeout: float | None = None) -> None:
+    def flush(self, timeout: Duration | None = None) -> None:
         """Send the buffered operations and wait until they are durable and visible to reads.
 
         Raises:
@@ -184,7 +185,7 @@ class Session(NewOperations[WriteOperation]):
             TabletFailed: The tablet failed and must be opened again.
             TabletClosed: The tablet is closed.
         """
-        timeout = self._timeout if timeout is None else timeout
+        timeout = self._timeout if timeout is None else seconds(timeout)
         with uninterrupted:
             with self._lock:
                 self._require_open()

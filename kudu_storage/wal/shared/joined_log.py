@@ -24,6 +24,7 @@ from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.time_limits import GIVE_UP_POLL_S, is_given_up, limited
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory, WaitTimeout
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
@@ -87,10 +88,10 @@ class JoinedLog(Log):
             undo.pop_all()
         self._start_serving()
 
-    def close(self, *, timeout: float | None = None) -> None:
+    def close(self, *, timeout: Duration | None = None) -> None:
         self._close(seconds_of(timeout), is_patient=True)
 
-    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+    def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
         try:
             self._close(seconds_of(timeout), is_patient=False)
         except WaitTimeout as error:
@@ -117,7 +118,7 @@ class JoinedLog(Log):
         self._raise_if_lost()
 
     # -- appending -----------------------------------------------------------------------------------------------------
-    def flush(self, timeout: float | None = None) -> None:
+    def flush(self, timeout: Duration | None = None) -> None:
         """It also waits for what other processes have written, so that `last` can be read afterwards."""
         if self._options.durability == FSYNC:
             self._writer.request_sync()
@@ -166,7 +167,7 @@ class JoinedLog(Log):
         self._writer.wait_for_last()
         return self._last_written()
 
-    async def alast(self, *, timeout: float | None = None) -> OpId:
+    async def alast(self, *, timeout: Duration | None = None) -> OpId:
         self._require_open()
         await within(seconds_of(timeout), self._writer.token_of_queue, "the log's queued entries")
         return self._last_written()
@@ -191,7 +192,7 @@ class JoinedLog(Log):
         self._require_open()
         return self._reading.consistently(functools.partial(super().get, index))
 
-    def tail(self, from_index: int | None = None, timeout: float | None = None) -> LogFollower:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
         return SharedFollower(self, from_index, timeout)
 
     def _view(self) -> tuple[dict[str, Any], SegmentList]:

@@ -13,6 +13,7 @@ from kudu_storage._native.wal.writer import Append
 from kudu_storage.background.threads import refuse_eventlet
 from kudu_storage.common.refusals import refuse
 from kudu_storage.common.time_limits import limited
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError, LogClosed, Unsupported, WrongType
 from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.wal.log import Log
@@ -76,11 +77,11 @@ class SharedLog(Log):
                 self._joined = JoinedLog(self._opening)
             return self._joined
 
-    def close(self, *, timeout: float | None = None) -> None:
+    def close(self, *, timeout: Duration | None = None) -> None:
         """Wait for this process's appends, and leave the log to the other processes. Raises as `flush()`."""
         self._close_with(lambda log: log.close(timeout=timeout))
 
-    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+    def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
         self._close_with(lambda log: log._close_for_task(timeout, is_quiet=is_quiet))
 
     def _close_with(self, close: Callable[[JoinedLog], None]) -> None:
@@ -97,7 +98,7 @@ class SharedLog(Log):
     def _append_without_writer(self, payloads: list[Any]) -> Append:
         return self._log.append_many(payloads)
 
-    def flush(self, timeout: float | None = None) -> None:
+    def flush(self, timeout: Duration | None = None) -> None:
         self._log.flush(timeout)
         self._raise_unreported()
 

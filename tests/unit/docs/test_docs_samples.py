@@ -25,10 +25,11 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 # In the order of the manual's table of contents.
-GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "protocols", "log", "shared", "recovery",
-          "scrub", "replica", "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay", "tablet_copy")
+GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "objects", "protocols", "log", "shared",
+          "recovery", "scrub", "replica", "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay",
+          "tablet_copy")
 # The samples of the other guides start servers or replicas.
-EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "protocols", "log", "recovery", "scrub", "replay")
+EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "objects", "protocols", "log", "recovery", "scrub", "replay")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 ADDRESS = re.compile(r"127\.0\.0\.1:[1-9]\d*")
 # Commands that tests run stay in their directory and on the loopback.

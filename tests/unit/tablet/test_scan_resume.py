@@ -21,7 +21,7 @@ from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.consensus_metadata import Peer, rewrite_config
 from kudu_storage.fs.file_system import server_instance
-from kudu_storage.tablet.scans.scan_position import ScanPosition
+from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.tablet.scans.scanner import Scanner
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}

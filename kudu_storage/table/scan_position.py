@@ -4,20 +4,24 @@ from __future__ import annotations
 import re
 import zlib
 
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import CorruptionError, InvalidArgument
+from kudu_storage.former_names import keeps_former_module
+from kudu_storage.schema.keys import decode_key
+from kudu_storage.schema.schema import Schema
 
 # s1, or d1 for a descending scan . tablet . operation . snapshot . since . key . checksum
 _FORM = re.compile(r"[sd]1\.([0-9a-f]+)\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20}|-)\.((?:[0-9a-f]{2})*|-)"
                    r"\.([0-9a-f]{8})", re.ASCII)
 
 
+@keeps_former_module
 class ScanPosition(str):
     """The value of `Scanner.position`, for `Scanner.resume()`. It is a str, so it fits into JSON, a URL or a file.
 
     Attributes:
-        tablet_id: The tablet that was scanned.
+        tablet_id: The ID of the tablet, or of the cluster's table, that was scanned.
         op_index: The index that a replica must have applied to serve the snapshot, or 0 if the timestamp suffices.
-        snapshot: A hybrid time. Operations before it are visible.
+        snapshot: A hybrid time. Operations before it are visible. It is 0 if a table had no tablet to scan.
         since: The start of a diff scan, or None for other scans.
         last_key: The last returned row's key, in Kudu's encoding, or None if no row was returned.
     """
@@ -55,8 +59,32 @@ class ScanPosition(str):
                 f"{'-' if last_key is None else last_key.hex()}")
         return cls(f"{text}.{_checksum(text)}")
 
+    def require_key_of(self, schema: Schema) -> None:
+        """Raise InvalidArgument unless the last key is a primary key of this schema."""
+        try:
+            if self.last_key is not None:
+                decode_key(schema, self.last_key)
+        except CorruptionError as error:
+            raise InvalidArgument("the scan position belongs to a table with a different primary key: "
+                                  f"{error.detail}") from None
+
+    def require_same_scan(self, *, has_same_snapshot: bool, is_descending: bool) -> None:
+        """Raise InvalidArgument if a resumed scan asks for another snapshot or direction than this position has."""
+        if not has_same_snapshot:
+            raise InvalidArgument("a resumed scan must use the snapshot of its position, but a different snapshot "
+                                  "was requested",
+                                  advice="resume() without set_snapshot(), set_diff() and set_read_mode()")
+        if is_descending != self.is_descending:
+            raise InvalidArgument("a resumed scan must keep the direction of its position",
+                                  advice="resume() without ordered()")
+
     def __reduce__(self) -> tuple[object, ...]:
         return type(self), (str(self),)
+
+
+def not_ordered() -> InvalidArgument:
+    return InvalidArgument("this scan cannot be resumed, because it is not ordered",
+                           advice="ordered() before opening the scanner")
 
 
 def _checksum(text: str) -> str:

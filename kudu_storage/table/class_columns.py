@@ -1,0 +1,50 @@
+"""The columns that hold the fields of a dataclass, a named tuple or a pydantic model. Pure."""
+from __future__ import annotations
+
+import datetime
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.field_types import FieldType, fields_of
+from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
+from kudu_storage.schema.schema import Schema
+
+# A subclass comes before its base.
+_TYPES: Final = {bool: "bool", int: "int64", float: "double", str: "string", bytes: "binary",
+                 datetime.datetime: "timestamp", datetime.date: "date"}
+_DECIMAL_DEFAULTS: Final = {"max_digits": 38, "decimal_places": 9}
+
+
+def columns_of(cls: type, types: Mapping[str, str], existing: Schema) -> tuple[dict[str, str], dict[str, Any]]:
+    """Return the types, as schema_of() takes them, and the defaults of the fields that `existing` has no column for."""
+    fields = {field.name: field for field in fields_of(cls) if existing.find(column_of(field, existing)) is None}
+    if unknown := types.keys() - fields.keys():
+        raise InvalidArgument(f"{cls.__name__} has no field {min(unknown)!r}", advice=f"one of {', '.join(fields)}")
+    columns = {}
+    for name, field in fields.items():
+        require_resolved(name, field.type)
+        if (text := types.get(name) or _column_type(field.type)) is None:
+            raise InvalidArgument(f"no column type follows from the annotation of {cls.__name__}.{name}",
+                                  advice=f'another annotation, or schema_of(..., types={{"{name}": ...}})')
+        is_complete = field.type.is_optional or str(text).lower().endswith((" key", " null"))
+        columns[name] = text if is_complete else f"{text} not null"
+    return columns, {name: stored_value(field, field.default) for name, field in fields.items()}
+
+
+def _column_type(kind: FieldType) -> str | None:
+    if kind.is_json:
+        return "string"
+    if kind.form == "union":
+        return "double" if {part.cls for part in kind.parts} == {int, float} else None
+    if kind.form == "enum":
+        values = {type(member.value) for member in kind.cls}
+        return _TYPES.get(values.pop()) if len(values) == 1 else None
+    if kind.cls is Decimal:
+        given = {name: value for one in kind.constraints for name in _DECIMAL_DEFAULTS
+                 if (value := getattr(one, name, None)) is not None}
+        sizes = _DECIMAL_DEFAULTS | (given if "decimal_places" in given else {})
+        return "decimal({max_digits}, {decimal_places})".format(**sizes)
+    return next((name for cls, name in _TYPES.items() if issubclass(kind.cls or object, cls)),
+                "string" if kind.form == "text" else None)

@@ -1,0 +1,69 @@
+"""The requests that write a list of rows, and their outcome. Pure."""
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+from kudu_storage.common.limits import MIB
+from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
+from kudu_storage.schema.records import is_object
+from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.table.row_writes import Operations, Outcomes, RowEncoding, key_as_record
+
+# A tablet keeps only the first 100,000 errors of a request, and each row needs its outcome.
+_REQUEST_ROWS_MAX: Final = 10_000
+_REQUEST_BYTES_MAX: Final = 4 * MIB
+
+
+class RowList:
+    """One call of `insert_many()` or its like. All rows are encoded before the first request is sent."""
+
+    def __init__(self, table: RowEncoding, kind: RowOp, records: Iterable[Any]) -> None:
+        if hasattr(type(records), "columns") and hasattr(type(records), "__arrow_c_stream__"):
+            raise WrongType(f"a {type(records).__name__} is not a list of rows", advice="apply_arrow()")
+        if not isinstance(records, Iterable) or isinstance(records, Mapping | str | bytes) or is_object(records) or (
+                isinstance(records, tuple) and type(records) is not tuple):
+            raise WrongType(f"{records!r:.80} is not a list of rows", advice=f"{kind.name.lower()}() for one row")
+        self._table, self._kind = table, kind
+        # An iterator may yield one dict again and again, so it is not read ahead.
+        self.records = records if isinstance(records, Iterator) else list(records)
+        self.requests: list[Operations] = []
+        self._encoded_count = self.written_count = 0
+        self._errors: list[RowError] = []
+
+    def encode(self, record: Any) -> None:
+        """Add the next record to the requests. Raises what a write of that row alone would raise for its values."""
+        try:
+            operation = self._table._checked_operation(
+                self._kind, key_as_record(record) if self._kind is RowOp.DELETE else record)
+            last = self.requests[-1] if self.requests else None
+            if last is None or last.members[0].schema is not operation.schema \
+                    or len(last.members) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
+                self.requests.append(last := Operations(self._table._new_batch(operation.schema)))
+            last.add(operation)
+        except Exception as error:
+            error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
+            raise
+        self._encoded_count += 1
+
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Surround the writes of all requests. Raises RowErrors at the end if rows were rejected."""
+        try:
+            yield
+        except KuduStorageError as error:
+            if self.written_count:
+                error.intact = f"at least {self.written_count} of {self._encoded_count} rows were written"
+            raise
+        if self._errors:
+            raise RowErrors(self._errors, len(self._errors))
+
+    def count(self, request: Operations, outcomes: Outcomes) -> None:
+        """Record a request's outcomes. Raises the error of a row whose outcome is unknown."""
+        self.written_count += len(request.members) - len(outcomes)
+        for _, outcome in sorted(outcomes.items()):
+            if isinstance(outcome, RowError):
+                self._errors.append(outcome)
+            elif isinstance(outcome, Exception):
+                raise outcome

@@ -1,0 +1,179 @@
+"""Objects as rows: their schemas, their round trips, and rows with names. test_tables.py has the other tables."""
+from __future__ import annotations
+
+import collections
+import contextlib
+import copy
+import datetime
+import enum
+import pickle
+import sqlite3
+from dataclasses import dataclass, field, make_dataclass
+from decimal import Decimal
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple, NewType, TypedDict
+from uuid import UUID
+
+import pytest
+
+from kudu_storage import Tablet, schema_of
+from kudu_storage.errors import InvalidArgument
+
+NOON = datetime.datetime(2030, 1, 2, 12, tzinfo=datetime.UTC)
+ONE = UUID(int=1)
+
+
+class Color(enum.Enum):
+    RED = 1
+    BLUE = 2
+
+
+class Point(NamedTuple):
+    x: int
+    at: datetime.date | None = None
+
+
+class Stamp(TypedDict):
+    by: str
+
+
+@dataclass(frozen=True, slots=True)
+class Tree:
+    id: UUID
+    children: list[Tree] = field(default_factory=list)
+
+
+VALUES = [
+    (bool, True, "BOOL"), (NewType("Id", int), 7, "INT64"), (int | float, 0.5, "DOUBLE"), (bytes, b"\xff", "BINARY"),
+    (Annotated[str, "text"], "[1]", "STRING"), (Decimal, Decimal("1.25"), "DECIMAL128"), (UUID, ONE, "STRING"),
+    (datetime.datetime, NOON, "UNIXTIME_MICROS"), (datetime.date, NOON.date(), "DATE"), (Color, Color.BLUE, "INT64"),
+    (Literal[Color.RED], Color.RED, "INT64"), (Color | None, None, "INT64"),
+    *((annotation, value, "STRING") for annotation, value in [
+        (Literal["a", "b"], "a"), (Path, Path("a/b")), (datetime.time, NOON.time()), (IPv4Address, IPv4Address(1)),
+        (dict, {"a": [1, None, {"é": 0.5}]}), (dict[int, Decimal], {1: Decimal("0.10")}), (set[Color], {*Color}),
+        (dict[UUID, list[datetime.datetime]], {ONE: [NOON]}), (tuple[int, ...], (1, 2)), (tuple[UUID, str], (ONE, "")),
+        (list[str] | str, ["a"]), (list[int] | None, []), (Point | Tree, Tree(ONE, [Tree(ONE)])),
+        (list[Point | None], [Point(1, NOON.date()), None])])]
+
+
+@pytest.fixture
+def pydantic():
+    return pytest.importorskip("pydantic")
+
+
+@pytest.fixture
+def create(tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield lambda *arguments, **named: stack.enter_context(
+            Tablet.create(tmp_path / "t", schema_of(*arguments, **named), durability="os"))
+
+
+@pytest.mark.parametrize("kind", ["dataclass", "named tuple", pytest.param("model", marks=pytest.mark.slow)])
+def test_each_type_of_field_comes_back_as_it_was_written(kind, create, request):
+    fields = [*((f"f{i}", annotation) for i, (annotation, _, _) in enumerate(VALUES)), ("id", UUID)]
+    if kind == "model":
+        cls = request.getfixturevalue("pydantic").create_model("All", __config__={"strict": True}, **dict(fields))
+    else:
+        cls = (make_dataclass if kind == "dataclass" else NamedTuple)("All", fields)
+    written = cls(id=ONE, **{f"f{i}": value for i, (_, value, _) in enumerate(VALUES)})
+    tablet = create(cls, "id", types={"id": "binary"})
+    assert [column.type.name for column in tablet.schema] == ["BINARY", *(name for _, _, name in VALUES)]
+    assert sum(column.nullable for column in tablet.schema) == 2
+    tablet.insert(written)
+    assert tablet.to_objects(cls) == [written] == [tablet.get_object(cls, written)]
+
+
+def test_a_value_that_would_come_back_changed_is_refused(create):
+    tablet = create({"id": "int64 key", "v": "string"})
+    for annotation, value in [
+            (dict, {1: 2}), (dict[str, Any], {"a": ONE}), (list, [(1, 2)]), (list[float], [float("nan")]),
+            (list[int], ["1"]), (list[UUID | str], [ONE]), (list[datetime.date], [NOON]), (tuple[int, int], (1,)),
+            (list[bytes], [b""]), (Tree, Point(1)), (Any, {"a": 1}), ("Unknown", [1]), (Stamp, {"by": ONE}),
+            (dict, "not JSON"), (Color, "green"), (UUID, "not a UUID")]:
+        with pytest.raises(InvalidArgument, match="field 'v'"):
+            tablet.insert(make_dataclass("One", [("id", int), ("v", annotation)])(1, value))
+    assert tablet.count() == 0
+
+
+def test_defaults_projections_and_fields_outside_the_constructor(create):
+    @dataclass(kw_only=True)
+    class Job:
+        id: int | None = None
+        tags: list[str] = field(default_factory=list)
+        color: Color = Color.BLUE
+        tries: int = field(init=False, default=0)
+
+    tablet = create(Job, "id")
+    tablet.insert({"id": 1, "tries": 3})
+    assert vars(tablet.get_object(Job, 1)) == {"id": 1, "tags": [], "color": Color.BLUE, "tries": 3}
+    assert tablet.scan(columns="id").to_objects(Job) == [Job(id=1)]
+    assert tablet.update_where(tablet["color"] == Color.BLUE, {"color": Color.RED}) == 1
+    tablet.update({"id": 1, "tags": "{"})
+    for mistake, text in [
+            (lambda: tablet.to_objects(Job), "column 'tags'"), (lambda: tablet.to_objects(Point), "field 'x'"),
+            (lambda: tablet.to_objects(dict), "not the class"), (lambda: schema_of(Job), "primary_key="),
+            (lambda: schema_of(Job, "id", types={"x": "int8"}), "no field 'x'"),
+            (lambda: schema_of(collections.namedtuple("Untyped", "id"), "id"), "no column type")]:
+        with pytest.raises(InvalidArgument, match=text):
+            mistake()
+
+
+@pytest.mark.slow
+def test_a_model_keeps_aliased_and_excluded_fields_and_updates_only_those_given(pydantic, create):
+    class Inner(pydantic.BaseModel):
+        secret: str = pydantic.Field("", alias="Secret", exclude=True)
+
+    class User(pydantic.BaseModel):
+        user_id: int = pydantic.Field(alias="userId")
+        full_name: str = pydantic.Field("nobody", alias="fullName")
+        price: Annotated[Decimal, pydantic.Field(max_digits=5, decimal_places=2)] | None = None
+        inner: Inner | None = None
+        home: pydantic.HttpUrl | None = None
+        data: pydantic.JsonValue = None
+        seen: pydantic.AwareDatetime = NOON
+        tags: list[str] = pydantic.Field(default_factory=list)
+
+    tablet = create({"userId": "int32 key"}).add_missing_columns(User)
+    assert tablet.schema.names[:3] == ["userId", "full_name", "price"] and tablet.schema.columns[2].precision == 5
+    user = User(userId=1, fullName="Ada", price=1, inner=Inner(Secret="s"), home="https://example.org", data="1")
+    tablet.insert(user)
+    assert tablet.get_object(User, 1).data == "1"
+    with tablet.transaction() as transaction:
+        transaction.update(User(userId=1, price=None, data={"a": [1, None]}))
+    assert vars(tablet.get_object(User, 1)) == vars(user) | {"price": None, "data": {"a": [1, None]}}
+    user.tags.append("new")
+    tablet.update(user)
+    assert tablet.get_object(User, 1).tags == ["new"]
+    tablet.upsert(User(userId=1))
+    assert vars(tablet.get_object(User, 1)) == vars(User(userId=1))
+
+
+def test_a_row_is_still_a_tuple_whatever_its_columns_are_called(create):
+    tablet = create({"keys": "int64 key", "count": "int64", "_fields": "string"})
+    tablet.insert((1, 1, "ab"))
+    for row in (tablet.get(1), *tablet.scan(), *tablet.to_rows()):
+        assert row == (1, 1, "ab") == tuple(row) and hash(row) == hash(tuple(row)) and repr(row) == "(1, 1, 'ab')"
+        assert (row.count(1), row[-1], row[:2], "keys" in row, row["count"]) == (2, "ab", (1, 1), False, 1)
+        for same in (row, pickle.loads(pickle.dumps(row)), copy.deepcopy(row)):
+            assert dict(same) == {**same} == {"keys": 1, "count": 1, "_fields": "ab"}
+    assert type(tablet.scan().read_all_tuples()[0]) is tuple
+    assert dict(tablet.scan(columns=["_fields", "count"]).to_rows()) == {"ab": 1}
+
+
+def test_a_row_of_sqlite_is_matched_by_name(create):
+    tablet = create({"a": "int64 key", "b": "int64"})
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        tablet.insert_many(database.execute("select 1 as b, 2 as a"))
+    assert tablet.to_dicts() == [{"a": 2, "b": 1}]
+
+
+def test_keys_and_bounds_are_matched_by_name(create):
+    tablet, key = create({"a": "int64 key", "b": "int64 key", "n": "int64"}), collections.namedtuple("Key", "b a")(1, 2)
+    tablet.insert_many([(1, 2, 0), (2, 1, 0)])
+    tablet.increment(key, {"n": 5})
+    assert tablet.get_many([key]) == tablet.scan().add_lower_bound(key).to_rows() == [(2, 1, 5)]
+    with tablet.transaction() as transaction:
+        transaction.delete(key)
+    assert tablet.to_rows() == [(1, 2, 0)]
