@@ -28,6 +28,7 @@ from consensus.transport.client_wire import CHECK_REQUEST, PROBE_REQUEST
 from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFrame,
@@ -60,39 +61,39 @@ class AdminCalls:
     def _session(self) -> Session:
         raise NotImplementedError
 
-    def status(self, timeout: float | None = _STATUS_S) -> GroupStatus:
+    def status(self, timeout: Duration | None = _STATUS_S) -> GroupStatus:
         """Ask every member for its status, and replicate an empty operation, which `apply()` does not see.
 
         A member has a `problem` unless it responds within the timeout, and applies that operation within another.
         """
         return run_blocking(self.astatus(timeout))
 
-    def add(self, name: str, address: str, *, learner: bool = False, timeout: float | None = TIMEOUT_S) -> None:
+    def add(self, name: str, address: str, *, learner: bool = False, timeout: Duration | None = TIMEOUT_S) -> None:
         """Add a member that runs with `join=True`. Unless `learner`, it becomes a voter once it has caught up."""
         run_blocking(self.aadd(name, address, learner=learner, timeout=timeout))
 
-    def promote(self, name: str, timeout: float | None = TIMEOUT_S) -> None:
+    def promote(self, name: str, timeout: Duration | None = TIMEOUT_S) -> None:
         """Make a learner a voter once it has caught up, and wait for that. It may still happen after a `Timeout`."""
         run_blocking(self.apromote(name, timeout))
 
-    def remove(self, name: str, timeout: float | None = TIMEOUT_S, *, force: bool = False) -> None:
+    def remove(self, name: str, timeout: Duration | None = TIMEOUT_S, *, force: bool = False) -> None:
         """Remove a member, if the others can commit or with `force`. A leader first hands the leadership over."""
         run_blocking(self.aremove(name, timeout, force=force))
 
-    def transfer(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> str:
+    def transfer(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> str:
         """Transfer the leadership to this voter, or else to any that has caught up. Returns the new leader's name."""
         return run_blocking(self.atransfer(to, timeout))
 
-    def snapshot(self, member: str | None = None, timeout: float | None = LONG_TIMEOUT_S) -> OpId:
+    def snapshot(self, member: str | None = None, timeout: Duration | None = LONG_TIMEOUT_S) -> OpId:
         """Have a member, by default the leader, take a snapshot. Returns the id of its last operation."""
         return run_blocking(self.asnapshot(member, timeout))
 
-    def check(self, timeout: float | None = LONG_TIMEOUT_S) -> StateCheck:
+    def check(self, timeout: Duration | None = LONG_TIMEOUT_S) -> StateCheck:
         """Compare the members' `state_hash()` after the same operation. They apply nothing while they compute it."""
         return run_blocking(self.acheck(timeout))
 
     def backup(self, path: str | os.PathLike[str], *, member: str | None = None, key: bytes | None = None,
-               timeout: float | None = LONG_TIMEOUT_S) -> Backup:
+               timeout: Duration | None = LONG_TIMEOUT_S) -> Backup:
         """Copy the group's state, with all that was acknowledged before this call, for `consensus.restore()`.
 
         Args:
@@ -103,7 +104,7 @@ class AdminCalls:
         """
         return run_blocking(self.abackup(path, member=member, key=key, timeout=timeout))
 
-    async def astatus(self, timeout: float | None = _STATUS_S) -> GroupStatus:
+    async def astatus(self, timeout: Duration | None = _STATUS_S) -> GroupStatus:
         """Like `status()`, for asyncio."""
         addresses, views = await self._views(seconds := seconds_of(timeout))
         if (status := group_status(addresses, views)).leader is None:
@@ -131,12 +132,13 @@ class AdminCalls:
                 return await self._session().mark(address, PROBE_REQUEST)
         return None
 
-    async def aadd(self, name: str, address: str, *, learner: bool = False, timeout: float | None = TIMEOUT_S) -> None:
+    async def aadd(self, name: str, address: str, *, learner: bool = False,
+                   timeout: Duration | None = TIMEOUT_S) -> None:
         """Like `add()`, for asyncio."""
         async with _limited(timeout) as causes:
             await self._at(None, causes, "add", name, address, bool(learner))
 
-    async def apromote(self, name: str, timeout: float | None = TIMEOUT_S) -> None:
+    async def apromote(self, name: str, timeout: Duration | None = TIMEOUT_S) -> None:
         """Like `promote()`, for asyncio."""
         async with _limited(timeout) as causes:
             await self._find(name, causes)
@@ -146,7 +148,7 @@ class AdminCalls:
                 await asyncio.sleep(_PAUSE_S)
                 _, why = await self._at(None, [], "promote", name)
 
-    async def aremove(self, name: str, timeout: float | None = TIMEOUT_S, *, force: bool = False) -> None:
+    async def aremove(self, name: str, timeout: Duration | None = TIMEOUT_S, *, force: bool = False) -> None:
         """Like `remove()`, for asyncio."""
         async with _limited(timeout) as causes:
             status, _ = await self._find(name, causes)
@@ -156,17 +158,17 @@ class AdminCalls:
                 await self._transfer(None, causes)
             await self._at(None, causes, "force_remove" if force else "remove", name)
 
-    async def atransfer(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> str:
+    async def atransfer(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> str:
         """Like `transfer()`, for asyncio."""
         async with _limited(timeout) as causes:
             return await self._transfer(to, causes)
 
-    async def asnapshot(self, member: str | None = None, timeout: float | None = LONG_TIMEOUT_S) -> OpId:
+    async def asnapshot(self, member: str | None = None, timeout: Duration | None = LONG_TIMEOUT_S) -> OpId:
         """Like `snapshot()`, for asyncio."""
         async with _limited(timeout) as causes:
             return OpId(*(await self._at(member, causes, "snapshot"))[1])
 
-    async def acheck(self, timeout: float | None = LONG_TIMEOUT_S) -> StateCheck:
+    async def acheck(self, timeout: Duration | None = LONG_TIMEOUT_S) -> StateCheck:
         """Like `check()`, for asyncio."""
         async with _limited(timeout) as causes:
             status, leader = await self._find(None, causes)
@@ -178,7 +180,7 @@ class AdminCalls:
         return StateCheck(index, {name: value for name, value in found.items() if name not in errors}, errors)
 
     async def abackup(self, path: str | os.PathLike[str], *, member: str | None = None, key: bytes | None = None,
-                      timeout: float | None = LONG_TIMEOUT_S) -> Backup:
+                      timeout: Duration | None = LONG_TIMEOUT_S) -> Backup:
         """Like `backup()`, for asyncio."""
         return await self._back_up(arguments.directory(path, "path must be the path of a directory"), member,
                                    provider_of(key), seconds_of(timeout))
@@ -276,7 +278,7 @@ class AdminCalls:
 
 
 @contextlib.asynccontextmanager
-async def _limited(timeout: float | None) -> AsyncIterator[list[str]]:
+async def _limited(timeout: Duration | None) -> AsyncIterator[list[str]]:
     """Yield a list for what the block is waiting for, which a Timeout then tells."""
     causes: list[str] = []
     try:

@@ -16,6 +16,7 @@ from consensus.replica.arguments import check_group, payload_of
 from consensus.replica.changes import checked_members
 from consensus.replica.recovery import tablet_id_of
 from consensus.replica.tls import Tls, check_tls
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, ReplicaClosed
 
 
@@ -52,7 +53,7 @@ class ReplicaClient(AdminCalls):
         self._pid = os.getpid()
         self._is_closed = False
 
-    def propose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:
+    def propose(self, payload: bytes, timeout: Duration | None = TIMEOUT_S) -> Any:
         """Replicate an operation, and return the result of the state machine's `apply()` or raise its exception.
 
         The client finds the leader and retries through failovers. The operation is applied at most once.
@@ -72,12 +73,12 @@ class ReplicaClient(AdminCalls):
         """
         return run_blocking(self.apropose(payload, timeout))
 
-    async def apropose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:
+    async def apropose(self, payload: bytes, timeout: Duration | None = TIMEOUT_S) -> Any:
         """Like `propose()`, for asyncio. If it is cancelled, the operation may still be applied."""
         return await self._session().propose(payload if type(payload) is bytes else payload_of(payload),
                                              seconds_of(timeout))
 
-    def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S, *, member: str | None = None) -> Any:
+    def query(self, payload: bytes = b"", timeout: Duration | None = TIMEOUT_S, *, member: str | None = None) -> Any:
         """Return the result of the state machine's `query()`, or raise its exception. The read is linearizable.
 
         It raises the errors of `propose()` too.
@@ -89,7 +90,7 @@ class ReplicaClient(AdminCalls):
         """
         return run_blocking(self.aquery(payload, timeout, member=member))
 
-    async def aquery(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S, *,
+    async def aquery(self, payload: bytes = b"", timeout: Duration | None = TIMEOUT_S, *,
                      member: str | None = None) -> Any:
         """Like `query()`, for asyncio."""
         if member is not None and member not in self._peers:

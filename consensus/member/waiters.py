@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from consensus.member.timeouts import seconds_of
 from consensus.raft.refusals import Refusal
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import Timeout, WrongLoop
 
 _T = TypeVar("_T")
@@ -77,7 +78,7 @@ class Watchers:
         for future in waiting:
             _wake(future)
 
-    async def until(self, condition: Callable[[], bool], timeout: float | None, failure: str,
+    async def until(self, condition: Callable[[], bool], timeout: Duration | None, failure: str,
                     maybe_applied: bool = True) -> None:
         """Wait until `condition` holds. Raises Timeout with a message that begins with `failure`."""
         timeout = seconds_of(timeout)

@@ -50,6 +50,7 @@ from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life, ReplicaStatus, Transferred
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     KuduStorageError,
     NotLeader,
@@ -92,7 +93,7 @@ class ReplicaCalls(ReplicaBase):
     _applier: MachineApplier
 
     # -- proposals -----------------------------------------------------------------------------------------------------
-    async def propose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:
+    async def propose(self, payload: bytes, timeout: Duration | None = TIMEOUT_S) -> Any:
         """Replicate an operation, apply it, and return the result of the state machine's `apply()`.
 
         An exception raised by `apply()` is raised here. If the replica loses its leadership, the call keeps waiting,
@@ -117,7 +118,7 @@ class ReplicaCalls(ReplicaBase):
         self._reject_reentry()
         return await self.submit(payload, timeout)
 
-    async def propose_many(self, payloads: Iterable[bytes], timeout: float | None = TIMEOUT_S) -> list[Any]:
+    async def propose_many(self, payloads: Iterable[bytes], timeout: Duration | None = TIMEOUT_S) -> list[Any]:
         """Propose several operations as one batch, adjacent in the log and in the given order.
 
         Returns the list of results, or raises the first exception that `apply()` raised. Other errors are those of
@@ -136,7 +137,7 @@ class ReplicaCalls(ReplicaBase):
         return self._comparison.versions.refusal_of(payload, self._core.configs.active.voters)
 
     # -- reads ---------------------------------------------------------------------------------------------------------
-    async def read_barrier(self, timeout: float | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
+    async def read_barrier(self, timeout: Duration | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
         """Wait until the state machine has applied everything that was acknowledged before this call.
 
         A read of the state machine is then linearizable. The leader confirms its leadership with a majority and relies
@@ -160,7 +161,7 @@ class ReplicaCalls(ReplicaBase):
         deadline_s = _deadline_of(timeout)
         return await self._agreed(await self._read_index(timeout), deadline_s)
 
-    async def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
+    async def query(self, payload: bytes = b"", timeout: Duration | None = TIMEOUT_S) -> Any:
         """Return the result of the state machine's `query()`, as a linearizable read on any member.
 
         An exception raised by `query()` is raised here, and so are those of `read_barrier(on_follower=True)`.
@@ -170,7 +171,7 @@ class ReplicaCalls(ReplicaBase):
             raise result.error
         return result
 
-    async def ready(self, timeout: float | None = None) -> None:
+    async def ready(self, timeout: Duration | None = None) -> None:
         """Wait until the group has a leader, and this replica has applied what was acknowledged before this call.
 
         Raises:
@@ -195,10 +196,10 @@ class ReplicaCalls(ReplicaBase):
                     return index
             await asyncio.sleep(self._timing.heartbeat_us / 8e6)
 
-    async def _read_index(self, timeout: float | None) -> int:
+    async def _read_index(self, timeout: Duration | None) -> int:
         return await self._require_running().read_barrier(seconds_of(timeout))
 
-    async def _query(self, payload: bytes, timeout: float | None, keep: Callable[[Any], _T]) -> tuple[int, _T]:
+    async def _query(self, payload: bytes, timeout: Duration | None, keep: Callable[[Any], _T]) -> tuple[int, _T]:
         """Return the read index, and what `keep` makes of the result or Failure. Raises the replica's errors.
 
         The state is usually ahead of what the members have agreed on. So the query runs first, and its result waits.
@@ -239,7 +240,7 @@ class ReplicaCalls(ReplicaBase):
             raise
         return index
 
-    async def _read_anywhere(self, timeout: float | None, failure: str, read: Callable[[int, float], Awaitable[_T]]
+    async def _read_anywhere(self, timeout: Duration | None, failure: str, read: Callable[[int, float], Awaitable[_T]]
                              ) -> _T:
         """Call `read` with a read index and the deadline, and again if a leader's snapshot replaces the state."""
         seconds, deadline_s = seconds_of(timeout), _deadline_of(timeout)
@@ -278,7 +279,7 @@ class ReplicaCalls(ReplicaBase):
         """
         return Leadership(self)
 
-    async def transfer_leadership(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> Transferred:
+    async def transfer_leadership(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> Transferred:
         """Transfer leadership to another voter, and wait until a new leader is known.
 
         No operation is lost. During the transfer, proposals fail with `Aborted`.
@@ -314,7 +315,7 @@ class ReplicaCalls(ReplicaBase):
         leader = self.leader or ""
         return Transferred(leader, self._address_of(leader), self._loop.time() - begun_s)
 
-    async def step_down(self, timeout: float | None = TIMEOUT_S) -> None:
+    async def step_down(self, timeout: Duration | None = TIMEOUT_S) -> None:
         """Give up leadership immediately, without choosing a successor.
 
         Raises:
@@ -325,7 +326,7 @@ class ReplicaCalls(ReplicaBase):
     async def change_config(self, *, add: Mapping[str, str] | None = None, remove: Iterable[str] = (),
                             changes: Iterable[Change] = (), cas: int | None = None, learner: bool = False,
                             dry_run: bool = False, force: bool = False,
-                            timeout: float | None = TIMEOUT_S) -> ConfigPlan:
+                            timeout: Duration | None = TIMEOUT_S) -> ConfigPlan:
         """Change the group's membership, and wait until the change is committed.
 
         One request may add, remove, promote or demote at most one voter. It is refused, with the reason "NO_QUORUM",
@@ -378,7 +379,7 @@ class ReplicaCalls(ReplicaBase):
             after = member.raft.state.configs.active
         return self._members.plan(after, member.status(), self._timing.election_timeout_us)
 
-    async def unsafe_change_config(self, retained: Iterable[str], timeout: float | None = TIMEOUT_S) -> None:
+    async def unsafe_change_config(self, retained: Iterable[str], timeout: Duration | None = TIMEOUT_S) -> None:
         """Force a config with only the members in `retained`, which must include this replica.
 
         This is for disaster recovery. No peer is consulted, so operations that only the other members had are lost.
@@ -388,7 +389,7 @@ class ReplicaCalls(ReplicaBase):
         names = frozenset(known_name(name, config) for name in names_of(retained, "retained"))
         self._raise_denied(await self.ask(lambda token: UnsafeChangeConfig(names, token), timeout))
 
-    async def unsafe_first_start(self, without: Iterable[str], timeout: float | None = TIMEOUT_S) -> None:
+    async def unsafe_first_start(self, without: Iterable[str], timeout: Duration | None = TIMEOUT_S) -> None:
         """Bootstrap a new group although the initial members in `without` do not respond.
 
         Those members are admitted when they appear.
@@ -400,7 +401,7 @@ class ReplicaCalls(ReplicaBase):
         names = absent_members(without, self.name, self._peers)
         self._raise_denied(await self.ask(lambda token: FirstStart(names, token), timeout))
 
-    async def ask(self, make: Callable[[object], Input], timeout: float | None) -> Refusal | None:
+    async def ask(self, make: Callable[[object], Input], timeout: Duration | None) -> Refusal | None:
         """Give the core the request that `make` builds for a token. Returns why it was rejected, or None if it was
         done.
         """
@@ -411,7 +412,7 @@ class ReplicaCalls(ReplicaBase):
 
         return await self._require_running().ask(fenced, seconds_of(timeout))
 
-    async def ask_change(self, changes: tuple[Change, ...], cas: int | None, timeout: float | None, *,
+    async def ask_change(self, changes: tuple[Change, ...], cas: int | None, timeout: Duration | None, *,
                          force: bool = False) -> Refusal | None:
         """Like `ask()` for a config change, but wait until the change is committed."""
         member, timeout = self._require_running(), seconds_of(timeout)
@@ -513,7 +514,7 @@ class ReplicaCalls(ReplicaBase):
         """Return the OpId of the last received or committed operation, or None if the replica is not running."""
         return None if self._running is None else self._running.last_op_id(committed)
 
-    async def wait_for_leader(self, timeout: float | None = TIMEOUT_S) -> str:
+    async def wait_for_leader(self, timeout: Duration | None = TIMEOUT_S) -> str:
         """Wait until this replica knows a leader, and return its name.
 
         Raises:
@@ -574,6 +575,6 @@ class ReplicaCalls(ReplicaBase):
         return self._member
 
 
-def _deadline_of(timeout: float | None) -> float:
+def _deadline_of(timeout: Duration | None) -> float:
     seconds = seconds_of(timeout)
     return math.inf if seconds is None else asyncio.get_running_loop().time() + seconds

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 from consensus.member.timeouts import seconds_of
 from consensus.replica.changes import ConfigPlan
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
 
 if TYPE_CHECKING:
@@ -30,21 +31,21 @@ POLL_S: Final = 0.5
 class Calls(Protocol):
     """The methods of a RaftReplica that are available to other threads."""
 
-    async def propose(self, payload: bytes, timeout: float | None) -> Any: ...
+    async def propose(self, payload: bytes, timeout: Duration | None) -> Any: ...
 
-    async def propose_many(self, payloads: Iterable[bytes], timeout: float | None) -> list[Any]: ...
+    async def propose_many(self, payloads: Iterable[bytes], timeout: Duration | None) -> list[Any]: ...
 
-    async def read_barrier(self, timeout: float | None, *, on_follower: bool) -> int: ...
+    async def read_barrier(self, timeout: Duration | None, *, on_follower: bool) -> int: ...
 
-    async def query(self, payload: bytes, timeout: float | None) -> Any: ...
+    async def query(self, payload: bytes, timeout: Duration | None) -> Any: ...
 
-    async def ready(self, timeout: float | None) -> None: ...
+    async def ready(self, timeout: Duration | None) -> None: ...
 
-    async def wait_for_leader(self, timeout: float | None) -> str: ...
+    async def wait_for_leader(self, timeout: Duration | None) -> str: ...
 
-    async def transfer_leadership(self, to: str | None, timeout: float | None) -> Transferred: ...
+    async def transfer_leadership(self, to: str | None, timeout: Duration | None) -> Transferred: ...
 
-    async def step_down(self, timeout: float | None) -> None: ...
+    async def step_down(self, timeout: Duration | None) -> None: ...
 
     @property
     def change_config(self) -> Callable[..., Coroutine[Any, Any, ConfigPlan]]: ...
@@ -62,52 +63,52 @@ class ThreadsafeCalls:
         self._replica = replica
         self._loop = loop
 
-    def propose(self, payload: bytes, timeout: float | None = TIMEOUT_S) -> Any:
+    def propose(self, payload: bytes, timeout: Duration | None = TIMEOUT_S) -> Any:
         """Replicate and apply an operation, and return its result. See `RaftReplica.propose()`."""
         return self.run(lambda: self._replica.propose(payload, timeout), timeout)
 
-    def propose_many(self, payloads: Iterable[bytes], timeout: float | None = TIMEOUT_S) -> list[Any]:
+    def propose_many(self, payloads: Iterable[bytes], timeout: Duration | None = TIMEOUT_S) -> list[Any]:
         """Propose several operations as one batch. See `RaftReplica.propose_many()`."""
         return self.run(lambda: self._replica.propose_many(payloads, timeout), timeout)
 
-    def read_barrier(self, timeout: float | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
+    def read_barrier(self, timeout: Duration | None = TIMEOUT_S, *, on_follower: bool = False) -> int:
         """Wait until a read of the state machine is linearizable. See `RaftReplica.read_barrier()`."""
         return self.run(lambda: self._replica.read_barrier(timeout, on_follower=on_follower), timeout)
 
-    def query(self, payload: bytes = b"", timeout: float | None = TIMEOUT_S) -> Any:
+    def query(self, payload: bytes = b"", timeout: Duration | None = TIMEOUT_S) -> Any:
         """Return the result of a linearizable read. See `RaftReplica.query()`."""
         return self.run(lambda: self._replica.query(payload, timeout), timeout)
 
-    def ready(self, timeout: float | None = None) -> None:
+    def ready(self, timeout: Duration | None = None) -> None:
         """Wait until the replica has caught up with a leader. See `RaftReplica.ready()`."""
         self.run(lambda: self._replica.ready(timeout), timeout)
 
-    def wait_for_leader(self, timeout: float | None = TIMEOUT_S) -> str:
+    def wait_for_leader(self, timeout: Duration | None = TIMEOUT_S) -> str:
         """Wait until the replica knows a leader, and return its name."""
         return self.run(lambda: self._replica.wait_for_leader(timeout), timeout)
 
-    def transfer_leadership(self, to: str | None = None, timeout: float | None = TIMEOUT_S) -> Transferred:
+    def transfer_leadership(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> Transferred:
         """Transfer leadership to another voter. See `RaftReplica.transfer_leadership()`."""
         return self.run(lambda: self._replica.transfer_leadership(to, timeout), timeout)
 
-    def step_down(self, timeout: float | None = TIMEOUT_S) -> None:
+    def step_down(self, timeout: Duration | None = TIMEOUT_S) -> None:
         """Give up leadership immediately, without choosing a successor."""
         self.run(lambda: self._replica.step_down(timeout), timeout)
 
     def change_config(self, *, add: Mapping[str, str] | None = None, remove: Iterable[str] = (),
-                      timeout: float | None = TIMEOUT_S, **more: Any) -> ConfigPlan:
+                      timeout: Duration | None = TIMEOUT_S, **more: Any) -> ConfigPlan:
         """Change the group's membership. See `RaftReplica.change_config()`."""
         return self.run(lambda: self._replica.change_config(add=add, remove=remove, timeout=timeout, **more), timeout)
 
-    def snapshot(self, timeout: float | None = None) -> OpId:
+    def snapshot(self, timeout: Duration | None = None) -> OpId:
         """Take a snapshot of the state machine. See `RaftReplica.snapshot()`."""
         return self.run(self._replica.snapshot, timeout)
 
-    def close(self, timeout: float | None = None) -> None:
+    def close(self, timeout: Duration | None = None) -> None:
         """Close the replica."""
         self.run(self._replica.close, timeout)
 
-    def run(self, call: Callable[[], Coroutine[Any, Any, _T]], timeout: float | None = TIMEOUT_S) -> _T:
+    def run(self, call: Callable[[], Coroutine[Any, Any, _T]], timeout: Duration | None = TIMEOUT_S) -> _T:
         """Run a coroutine function in the replica's loop, and return its result."""
         until = None if (seconds := seconds_of(timeout)) is None else time.monotonic() + seconds + SLACK_S
         loop = self._loop()
