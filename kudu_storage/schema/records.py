@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.row_codec import RowOp
 
 if TYPE_CHECKING:
+    from kudu_storage.schema.row_codec import RowOp
     from kudu_storage.schema.schema import Schema
 
 
@@ -52,10 +52,11 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
         if record and type(record[0]) not in _SCALARS and (isinstance(record[0], dict | tuple) or is_object(record[0])):
             raise WrongType("a list of rows is not a valid record", advice="insert_many(), upsert_many() or the like")
         return record
-    if kind in (RowOp.DELETE, RowOp.DELETE_IGNORE):
+    verb = None if kind is None else kind._name_.removesuffix("_IGNORE")
+    if verb == "DELETE":
         return key_by_name(record, schema)
     if is_object(record):
-        is_partial = kind in (RowOp.UPDATE, RowOp.UPDATE_IGNORE) and hasattr(record, "model_fields_set")
+        is_partial = verb == "UPDATE" and hasattr(record, "model_fields_set")
         return _field_values(record, schema, _given_fields(record) if is_partial else None)
     if not (names := _names_of(record)):
         return record
