@@ -760,7 +760,7 @@ class RowError(TabletError):
     """
 
     kind = "row"
-    code: ClassVar[int] = 4     # kudu.AppStatusPB.ErrorCode
+    code: int = 4       # kudu.AppStatusPB.ErrorCode
 
     def __init__(self, operation: str, key: dict[str, object] | None, reason: str, *,
                  key_text: str | None = None) -> None:

@@ -5,10 +5,11 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from types import CoroutineType
+from typing import Any, ParamSpec, TypeVar, cast
 
 _T = TypeVar("_T")
-_Function = TypeVar("_Function", bound=Callable[..., Coroutine[Any, Any, Any]])
+_Arguments = ParamSpec("_Arguments")
 
 
 def start_task(work: Coroutine[Any, Any, _T], loop: asyncio.AbstractEventLoop | None = None, *,
@@ -56,10 +57,11 @@ async def shielded(work: Awaitable[_T]) -> _T:
     return future.result()
 
 
-def coroutine_function(function: _Function) -> _Function:
+def coroutine_function(function: Callable[_Arguments, Coroutine[Any, Any, _T]]
+                       ) -> Callable[_Arguments, CoroutineType[Any, Any, _T]]:
     """Mark a function that acts at its call and returns a coroutine, so that `inspect` takes it for an `async def`."""
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(function)
     else:       # In Python 3.11 an instruction creates the coroutine, and this flag only describes the function.
         function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
-    return function
+    return cast("Callable[_Arguments, CoroutineType[Any, Any, _T]]", function)      # as pyright types an `async def`

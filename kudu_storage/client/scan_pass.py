@@ -11,14 +11,13 @@ import threading
 from collections import deque
 from collections.abc import Iterator
 from operator import length_hint
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.errors import ClusterError
-from kudu_storage.table.result import Row, rows_of
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
@@ -42,8 +41,8 @@ class ScanPass:
         self._keep_alive_thread = keep_alive_thread_of(client)
         self._lock = threading.RLock()
         self._fetched: deque[ColumnBlock] = deque()
-        self._rows: Iterator[Row] = iter(())    # the rest of the batch that rows() is handing out
-        self._columns = scan.spec.columns       # of those rows
+        self._rows: Iterator[tuple[Any, ...]] = iter(())        # the rest of the batch that rows() is handing out
+        self._columns = scan.spec.columns                       # of those rows
         self._is_closed = False
         self.stopped_by: int | None = None      # the thread that has taken all the rows it wants (P2)
 
@@ -86,7 +85,7 @@ class ScanPass:
         while (block := self.take(may_pause=may_pause)) is not None:
             yield block
 
-    def rows(self) -> Iterator[Row]:
+    def rows(self) -> Iterator[tuple[Any, ...]]:
         """The remaining rows. Those that the caller does not take stay for the next one (P1)."""
         while True:
             with self._lock:
@@ -94,7 +93,7 @@ class ScanPass:
                     return
                 if not length_hint(self._rows):
                     block = self.scan.hand_out(self._fetched[0])
-                    self._rows, self._columns = iter(rows_of(block)), block.schema
+                    self._rows, self._columns = iter(block.to_tuples()), block.schema
                     self._fetched.popleft()
                 rows = self._rows
             yield from rows

@@ -48,9 +48,9 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.methods import NamedReads
+from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 
 if TYPE_CHECKING:
@@ -265,7 +265,7 @@ class BaseScanner(ScanSettings[_Table]):
         return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True)
 
 
-class Scanner(BaseScanner["Table"], NamedReads):
+class Scanner(BaseScanner["Table"], ScanReads):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
     The first read opens the scanner; its settings cannot change after that. A snapshot or read-your-writes scan leaves
@@ -441,7 +441,7 @@ class Scanner(BaseScanner["Table"], NamedReads):
         """Iterate over the remaining rows as column blocks."""
         yield from self._share().blocks()
 
-    def __iter__(self) -> Iterator[Row]:
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
         yield from self._share().rows()
 
     def count(self) -> int:

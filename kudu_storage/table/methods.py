@@ -5,7 +5,7 @@ Their defaults are those of an embedded tablet. A cluster's table changes two of
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FunctionType
 from typing import Any, Final, Generic, Literal, NoReturn, Protocol, Self, TypeVar
 
@@ -19,7 +19,7 @@ from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.table.result import Row, ScanResult, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import Operations, Outcomes, RowWrites
@@ -89,6 +89,22 @@ class NamedReads:
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         return self.to_arrow().to_objects(cls)
+
+
+class ScanReads(NamedReads):
+    """A blocking scanner. It yields plain tuples itself, because pandas and others treat a subclass differently."""
+
+    @property
+    def schema(self) -> Schema:
+        raise NotImplementedError
+
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+        raise NotImplementedError
+
+    def rows(self) -> Iterator[Row]:
+        """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
+        tuples = iter(self)     # It fixes a tablet's schema.
+        return map(row_type(self.schema), tuples)
 
 
 class TableReads(Scans[_Scanner], NamedReads):

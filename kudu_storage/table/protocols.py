@@ -115,8 +115,11 @@ class ScannerProtocol(_ScanSettings, Protocol):
     def xbatches(self) -> Iterator[list[tuple[Any, ...]]]:
         """Iterate over the rows in batches, each a list of tuples."""
 
-    def __iter__(self) -> Iterator[Row]:
-        """Iterate over the rows, which are tuples that can also be indexed by column name."""
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+        """Iterate over the rows as tuples."""
+
+    def rows(self) -> Iterator[Row]:
+        """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
 
     def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return the rows as a list of tuples."""

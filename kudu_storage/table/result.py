@@ -7,7 +7,6 @@ from itertools import chain, repeat
 from typing import Any, Final, Literal, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.named_rows import named_rows, row_item
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
@@ -27,7 +26,10 @@ class Row(tuple[Any, ...]):
     _names: dict[str, int] = {}     # noqa: RUF012      # of the subclass that row_type() makes
     _columns: tuple[str, ...] = ()  # the same names; one object, which pickles of many rows hold once
 
-    __getitem__ = row_item
+    def __getitem__(self, key: Any) -> Any:
+        if isinstance(key, str):
+            return tuple.__getitem__(self, self._names[key])
+        return tuple.__getitem__(self, key)
 
     def keys(self) -> KeysView[str]:
         """Return the names of the columns, for `dict(row)` and `**row`. Iteration and `in` see the values."""
@@ -57,7 +59,7 @@ def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[An
 
 
 def rows_of(block: ColumnBlock) -> list[Row]:
-    return named_rows(block, row_type(block.schema))
+    return list(map(row_type(block.schema), block.to_tuples()))
 
 
 @lru_cache(maxsize=256)

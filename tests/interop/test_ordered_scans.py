@@ -91,8 +91,8 @@ def test_a_scan_resumes_after_the_least_and_the_greatest_key(engine, client, kin
     table = filled(client, hashed(), {"at": f"{kind} key"}, list(zip(keys)))
     for descending in (False, True) if engine == "ours" else (False,):
         scanner, rest = table.scan().ordered(descending=descending), sorted(zip(keys), reverse=descending)
-        for row in scanner:
-            assert row == rest.pop(0)
+        for row in scanner.rows():
+            assert (row["at"],) == rest.pop(0)
             assert table.scan().resume(scanner.position).read_all_tuples() == rest
         assert not rest
 

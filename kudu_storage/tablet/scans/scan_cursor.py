@@ -16,7 +16,6 @@ from typing import Any
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.table.result import Row, rows_of
 
 
 class Reading:
@@ -74,10 +73,10 @@ class Reading:
             return rest
         return self._hand_out() if self._ahead or self._fetch() else None
 
-    def tuples(self) -> Iterator[Row]:
+    def tuples(self) -> Iterator[tuple[Any, ...]]:
         """Yield the remaining rows one by one."""
         while not self.is_loop_stopped and (block := self.peek()) is not None:
-            rows = iter(rows_of(block))
+            rows = iter(block.to_tuples())
             self._hand_out()
             self._rows, self.looped_by = rows, threading.get_ident()
             yield from rows

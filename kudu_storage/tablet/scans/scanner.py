@@ -30,9 +30,9 @@ from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
-from kudu_storage.table.methods import NamedReads
+from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted
 from kudu_storage.tablet.scans.scan_cursor import Reading
@@ -258,7 +258,7 @@ class ScanSettings:
         return self.schema
 
 
-class Scanner(ScanSettings, NamedReads):
+class Scanner(ScanSettings, ScanReads):
     """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot.
 
     The first read opens it too. Iteration and the methods that return all rows give the same rows each time, whereas
@@ -422,7 +422,7 @@ class Scanner(ScanSettings, NamedReads):
         raise WrongType("a scanner cannot be pickled or copied",
                         advice="send scanner.position and use resume(), or send the rows")
 
-    def __iter__(self) -> Iterator[Row]:
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
         """Iterate over all rows, or those that `next_batch()` left."""
         reading = self._reading_in_use = self._whole()
         return reading.tuples()

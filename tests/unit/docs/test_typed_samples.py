@@ -34,7 +34,7 @@ def blocking(table: Tablet | Table | TableProtocol) -> TableProtocol:
     table.scan().resume(table.scan().ordered().position)
     assert_type(table.get_object(User, 1, timeout="1s"), User | None)
     assert_type(table.scan().to_objects(User), list[User])
-    for row in table.scan():
+    for row in table.scan().rows():
         print(row["id"], dict(row)["id"], row[0])
     table.insert(1)                                     # wrong
     table.count().upper()                               # wrong

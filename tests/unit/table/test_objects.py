@@ -152,12 +152,12 @@ def test_a_model_keeps_aliased_and_excluded_fields_and_updates_only_those_given(
 def test_a_row_is_still_a_tuple_whatever_its_columns_are_called(create):
     tablet = create({"keys": "int64 key", "count": "int64", "_fields": "string"})
     tablet.insert((1, 1, "ab"))
-    for row in (tablet.get(1), *tablet.scan(), *tablet.to_rows()):
+    for row in (tablet.get(1), *tablet.scan().rows(), *tablet.to_rows()):
         assert row == (1, 1, "ab") == tuple(row) and hash(row) == hash(tuple(row)) and repr(row) == "(1, 1, 'ab')"
         assert (row.count(1), row[-1], row[:2], "keys" in row, row["count"]) == (2, "ab", (1, 1), False, 1)
         for same in (row, pickle.loads(pickle.dumps(row)), copy.deepcopy(row)):
             assert dict(same) == {**same} == {"keys": 1, "count": 1, "_fields": "ab"}
-    assert type(tablet.scan().read_all_tuples()[0]) is tuple
+    assert type(tablet.scan().read_all_tuples()[0]) is type(next(iter(tablet.scan()))) is tuple
     assert dict(tablet.scan(columns=["_fields", "count"]).to_rows()) == {"ab": 1}
 
 

@@ -62,8 +62,9 @@ def test_a_fault_tolerant_scan_resumes_on_another_replica_at_its_snapshot(cluste
 @pytest.mark.slow
 @pytest.mark.parametrize("cluster", [SimulatedCluster(tserver_flags={"scanner_batch_size_rows": 10})], ids=["batches"])
 @pytest.mark.parametrize("descending", [False, True])
-def test_an_ordered_scan_with_bounds_and_a_limit_resumes_in_its_direction(cluster, client, descending):
-    table = create_table(client, "events", {"id": "int64 key"}, replicas=3)
+@pytest.mark.parametrize("buckets", [1, 3])
+def test_an_ordered_scan_with_bounds_and_a_limit_resumes_in_its_direction(cluster, client, descending, buckets):
+    table = create_table(client, "events", {"id": "int64 key"}, replicas=3, buckets=buckets)
     write_events(cluster, range(200))
     scanner = table.scanner().ordered(descending=descending).set_batch_size_bytes(80).set_limit(150)
     rows = iter(scanner.add_lower_bound({"id": 5}).add_exclusive_upper_bound({"id": 190}))
