@@ -85,6 +85,10 @@ class Claim:
         owner = parse_owner(self._read(timeline) or b"")
         return owner is not None and owner.directory_id != self._own.directory_id
 
+    def owns(self, timeline: str) -> bool:
+        owner = parse_owner(self._read(timeline) or b"")
+        return owner is not None and owner.directory_id == self._own.directory_id
+
     def _read(self, timeline: str) -> bytes | None:
         size = self._store.sizes(timeline, [OWNER]).get(OWNER)
         return None if size is None else self._store.read(posixpath.join(timeline, OWNER), 0, size)

@@ -214,6 +214,8 @@ def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, know
         shared = timeline.shared_with(sizes, open_local)
         if shared is not None and claim.take(timeline.name, is_empty=False):
             return timeline, shared
+        if claim.owns(timeline.name):       # An older one may seem to fit, although it has truncated operations.
+            break
     for number in range(existing[0].number if existing else unused.number, unused.number + _RIVALS_MAX):
         timeline = Timeline(store, tablet_id, number, key)
         if timeline.is_empty() and claim.take(timeline.name, is_empty=True):

@@ -111,6 +111,19 @@ def test_a_truncation_removes_entries_of_the_backup_and_moves_its_consumers(is_a
         assert log.consumers()["mail"].position == 2
 
 
+def test_a_log_does_not_return_to_a_timeline_that_it_has_truncated() -> None:
+    with opened() as log:
+        log.backup("backup")
+        for kept, letter in enumerate((b"a", b"b"), 1):
+            log.append_many([letter, b"X"]).wait()
+            log.flush_archive()
+            log.gc()
+            log.truncate_after(kept)
+            log.flush_archive()
+        assert log.stats()["archive"]["timeline"] == f"{ID}.3"
+    assert rebuilt() == "ab"
+
+
 @pytest.mark.parametrize("shared", [False, True])
 def test_a_truncation_of_all_entries_is_archived_too(shared: bool) -> None:
     with opened(shared=shared) as log:
