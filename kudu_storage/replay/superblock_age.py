@@ -9,7 +9,8 @@ A2  Each superblock has a generation, and the index from which it needs the log.
     to be older, the missing operations may have changed rows.
 A3  When a Kudu server starts, it marks the changes that are flushed and forgets their stores. A marked change that is
     later than all flushed ones, and too young for history GC, was flushed after this superblock, and others may be too.
-    Its age does not matter if the superblock is known to be older.
+    Its age does not matter if the superblock is known to be older. With an archive, only the marks in the backup's own
+    log count (named_stores.N4), and the superblock is not older than those.
 A4  No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap
     could not tell which.
 """
@@ -91,7 +92,7 @@ def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> boo
     marked = read.replayer.marked_timestamp
     if not marked:
         return False
-    if _is_older(read, superblock):
+    if not read.log.backup_index and _is_older(read, superblock):
         return True
     if superblock.schema_version > read.log.segments[0].header.schema_version:
         return False        # A compaction forgets the changes of a dropped column.
