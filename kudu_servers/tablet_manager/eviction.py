@@ -104,7 +104,7 @@ def _has(history: pb.HistoryPB, operation: _Operation) -> bool:
 
 
 def _contradicts(history: pb.HistoryPB, operation: _Operation) -> bool:
-    """An unsafe config change may use a term again, but at a later time (lineage.L1)."""
+    """An unsafe config change may use a term again, but at a later time (stores/lineage.L1)."""
     term, index, timestamp = operation
     return any(start.term > term or start.timestamp > timestamp
                for start in history.term_starts if start.index <= index)

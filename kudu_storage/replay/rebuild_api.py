@@ -71,8 +71,8 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         raise InvalidArgument("at is outside the range of hybrid time (1970 to 2112)")
     if allow_short_log and at is None and archive is None:
         raise InvalidArgument("allow_short_log requires at or archive")
-    branches = [] if branch is None else list(branch) if isinstance(branch, list | tuple) else [branch]
-    if not all(isinstance(name, str) for name in branches):
+    branches = [] if branch is None else [branch] if isinstance(branch, str) else branch
+    if not isinstance(branches, Sequence) or not all(isinstance(name, str) for name in branches):
         raise WrongType("branch must be a name or a list of names")
     survivors = [] if surviving is None else [directory(surviving, "surviving must be a string or a path")]
     if (branches or survivors) and archive is None:

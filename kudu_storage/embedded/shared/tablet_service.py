@@ -58,7 +58,7 @@ _WITHDRAWAL_POLL_S: Final = 0.1
 
 
 class _ServedTablet(Tablet):
-    """Its log is anchored before the maintenance manager can run log GC (owner.O3)."""
+    """Its log is anchored before the maintenance manager can run log GC (shared/owner.O3)."""
 
     _guests_anchor: Anchor | None = None
 

@@ -345,7 +345,7 @@ class TabletRows:
 
     @property
     def applied_point(self) -> AppliedPoint:
-        """How far the tablet has got. The index is read first, so the timestamp covers it (lineage.L1)."""
+        """How far the tablet has got. The index is read first, so the timestamp covers it (stores/lineage.L1)."""
         return AppliedPoint(self.applied_index, self.applied_timestamp)
 
     @property

@@ -219,6 +219,24 @@ def test_a_timeline_without_an_owner_goes_to_its_log_and_not_to_a_restored_backu
     assert (rebuilt(branch=ID), rebuilt(branch=f"{ID}.2")) == ("ab", "aX")
 
 
+def test_a_log_that_is_restored_into_its_own_directory_is_a_branch_too() -> None:
+    with opened() as log:
+        add(log, "a")
+        log.backup("backup")
+        between = now()
+        add(log, "X")
+    before_restoring = now()
+    for path in list(Path("log").iterdir()):
+        path.unlink()
+    rebuild("backup", "log", archive="archive", at=between)
+    with opened() as log:
+        add(log, "b")
+    with pytest.raises(InvalidArgument, match="2 histories"):
+        rebuilt()
+    choose(f"{ID}.2")
+    assert (rebuilt(), rebuilt(at=before_restoring, allow_short_log=True)) == ("ab", "aX")
+
+
 def test_a_log_that_has_moved_needs_no_choice_for_its_new_backups() -> None:
     with opened() as log:
         add(log, "a")

@@ -145,7 +145,7 @@ class Branch:
             if count := bisect_right(sequences, index, key=lambda sequence: self.index_from(sequence) or math.inf):
                 with contextlib.suppress(*SPOILT, MissingKey):
                     found = find_operation([timeline.path_of(sequences[count - 1])], index)
-                    return found and Operation(OpId(found[0], index), found[1], sequences[count - 1])
+                    return Operation(OpId(found[0], index), found[1], sequences[count - 1]) if found else None
                 break
         return None
 

@@ -40,7 +40,7 @@ class History:
 
     @property
     def lacks_key(self) -> bool:
-        """Whether an answer so far has had to go by the numbers and file times of encrypted segments."""
+        """Whether a result so far has had to go by the numbers and file times of encrypted segments."""
         return any(branch.timeline.lacks_key for branch in self.branches)
 
     def branch(self, name: str) -> Branch:
@@ -80,16 +80,20 @@ class History:
         return [branch for branch in self.branches if branch not in dropped and not self._is_abandoned(branch, time)]
 
     def _is_abandoned(self, branch: Branch, time: float) -> bool:
-        """F1. The branch from which a copy has taken over was the log until that copy began."""
+        """F1."""
         own = branch.timeline.choice
-        for chosen in (other.timeline for other in self.branches):
-            if chosen.choice is not None and branch.last <= chosen.choice.abandoned.get(branch.name, -1) \
-                    and (own is None or own.serial < chosen.choice.serial):
-                began = min((other.timeline for other in self.branches if other.timeline is chosen
-                             or other.timeline.directory_id == chosen.directory_id != ""), key=lambda one: one.number)
-                if began.number <= branch.timeline.number or began.owner is None or time > began.owner.since:
-                    return True
-        return False
+        return any(branch.last <= choice.abandoned.get(branch.name, -1) and (own is None or own.serial < choice.serial)
+                   and time > self._took_over_at(chosen, choice, branch)
+                   for chosen in self.branches if (choice := chosen.timeline.choice) is not None)
+
+    def _took_over_at(self, chosen: Branch, choice: Choice, abandoned: Branch) -> int:
+        """Return until when an abandoned branch was the log. That is 0 for a drill, which began beside the log."""
+        position = self.branches.index(abandoned)
+        # A log that is restored onto a mount point has the directory of the one that it replaces.
+        candidates = self.branches[position:] if abandoned.has_directory_of(chosen) else self.branches
+        first = next((one for one in candidates if one.has_directory_of(chosen) and one.name not in choice.abandoned),
+                     chosen)
+        return first.timeline.owner.since if first.timeline.owner and self.branches.index(first) > position else 0
 
     def choose(self, name: str) -> list[Branch]:
         """Durably record that a branch is the log, and return those that are abandoned for it.
@@ -209,7 +213,8 @@ def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
     timeline = newer.timeline
     if (newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older):
         return older
-    is_later_copy = newer.is_copy_of(older) and timeline.owner is not None and time <= timeline.owner.since
+    is_copy = newer.is_copy_of(older) or (timeline.choice is not None and older.name in timeline.choice.abandoned)
+    is_later_copy = is_copy and timeline.owner is not None and time <= timeline.owner.since
     if newer.differs_from(older) >= time and (is_later_copy or timeline.is_surviving
                                               or older.differs_from(newer) >= time):
         return newer
