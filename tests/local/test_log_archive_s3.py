@@ -135,21 +135,21 @@ def test_a_segment_takes_ten_requests(tmp_path, relay, address):
 
 @pytest.mark.parametrize("theirs", [b"ours", b"theirs"])
 def test_a_clone_replaces_no_file_at_whichever_request_it_comes(port, relay, theirs):
-    def add(to_port, data):
-        store = ObjectStore(root_of(s3_address(to_port, f"bucket/clones/{theirs.decode()}")))
+    def add(store, data):
         if store.add(ID, f"wal-{step}", temporary_name(f"wal-{step}", data), lambda: [data]):
             added.append(data)
-        return store
 
     def before_request():
         if next(requests) == step:
-            add(port, theirs)
+            add(clone, theirs)
 
+    # pyarrow opens no store while a request is in flight.
+    own, clone = (ObjectStore(root_of(s3_address(one, f"bucket/{theirs.decode()}"))) for one in (relay.port, port))
     relay.before_request = before_request
     for step in range(8):
         added, requests = [], itertools.count()
-        store = add(relay.port, b"ours")
-        assert next(requests) > step and set(added) == {store.read(f"{ID}/wal-{step}", 0, 10)}
+        add(own, b"ours")
+        assert next(requests) > step and set(added) == {clone.read(f"{ID}/wal-{step}", 0, 10)}
 
 
 def test_a_log_leaves_a_timeline_in_which_a_clone_claims_its_next_segment(tmp_path, address):
