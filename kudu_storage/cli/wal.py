@@ -1,6 +1,6 @@
 """`kudu-storage wal ...`: commands that inspect write-ahead log segments. The work is in kudu_storage.wal.
 
-Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. Only `repair` and `reset-archive` write.
+Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. Only `repair` and `reset_archive` write.
 Each command prints what it can read, and names the rest on standard error; the problems are the output of `verify`.
 """
 from __future__ import annotations
@@ -321,7 +321,7 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     _finish(result.problems, is_ok=result.complete)
 
 
-@wal.command("reset-archive")
+@wal.command("reset_archive")
 @click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 def reset_archive(directory: str) -> None:
     """Make a log, or the logs of all tablets in DIR, forget their archive.

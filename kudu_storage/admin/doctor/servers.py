@@ -81,7 +81,7 @@ def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthRes
                       f"their WALs grow: {health.archive_failure.rstrip('.')}.", [
             Step("Make its --log_archive_dir writable again. The server catches up by itself."),
             Step("If you have removed or changed that flag on purpose, or accept a gap, run kudu-storage wal "
-                 "reset-archive on its --fs_wal_dir.")], is_warning=True)
+                 "reset_archive on its --fs_wal_dir.")], is_warning=True)
 
 
 def _certificates(evidence: Evidence) -> Iterator[Finding]:

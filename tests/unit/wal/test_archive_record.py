@@ -139,7 +139,7 @@ def test_a_gap_is_an_error_until_a_reset_while_archiving_goes_on(opened, earlier
                 log.flush_archive()
             assert "gap" in error_of(log) and log.gc().segments == 0 and numbers("archive")[-1] == numbers("log")[-1]
     with opened() as log:
-        assert "forgot the archive" in CliRunner().invoke(wal, ["reset-archive", "log"]).output
+        assert "forgot the archive" in CliRunner().invoke(wal, ["reset_archive", "log"]).output
         log.flush_archive()
         assert error_of(log) is None and log.gc().segments
 
@@ -254,7 +254,7 @@ def test_a_tablet_remembers_its_archive_and_the_archive_names_it(shared):
             with Tablet.open("shop", shared=True) as guest:
                 guest.log.reset_archive()
         else:
-            assert CliRunner().invoke(wal, ["reset-archive", "shop"]).exit_code == 0
+            assert CliRunner().invoke(wal, ["reset_archive", "shop"]).exit_code == 0
         tablet.log.gc()
     assert numbers("shop")[0] > numbers("archive")[-1] + 1
 
