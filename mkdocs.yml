@@ -70,6 +70,7 @@ nav:
       - reference/changes.md
       - reference/protocols.md
       - reference/log.md
+      - reference/archive.md
       - reference/replica.md
       - reference/servers.md
       - reference/offline.md
@@ -118,4 +119,5 @@ nav:
       - formats/blocks.md
       - formats/metadata.md
       - formats/encryption.md
+      - formats/repository.md
       - formats/krpc.md

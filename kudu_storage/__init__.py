@@ -12,7 +12,7 @@ from kudu_storage.common.version import __version__
 __all__ = ["AsyncTableProtocol", "AsyncTablet", "Log", "LogCache", "RetentionPolicy", "Schema", "TableProtocol",
            "Tablet", "__version__", "backup_directory", "rebuild", "schema_builder", "schema_of"]
 
-_MODULES = ("changes", "client", "errors")
+_MODULES = ("archive", "changes", "client", "errors")
 _LAZY = {
     "AsyncTableProtocol": "table.protocols", "AsyncTablet": "embedded.aio", "Log": "wal.log",
     "LogCache": "_native.wal.cache", "RetentionPolicy": "wal.retention", "Schema": "schema.schema",

@@ -1,3 +1,4 @@
+from kudu_storage import archive as archive
 from kudu_storage import changes as changes
 from kudu_storage import client as client
 from kudu_storage import errors as errors

@@ -33,12 +33,13 @@ def backup(directory: str, out: str, tables: tuple[str, ...], fs_data_dirs: str,
     OUT must be new, empty, or an earlier backup of DIR, of which unchanged files are kept. The new backup is verified
     and then replaces the earlier one atomically. It opens as DIR does, with the same key.
 
-    For the tables of a cluster, use `kudu-storage table backup`.
+    For dated backups, also at a URL, use `kudu-storage archive backup`. For the tables of a cluster, use
+    `kudu-storage table backup`.
     """
     from kudu_storage.embedded.backup.directory import back_up
     from kudu_storage.fs.roots import server_roots
 
-    with contextlib.closing(_BackupLine(quiet=quiet)) as line:
+    with contextlib.closing(BackupLine(quiet=quiet)) as line:
         result = back_up(server_roots(directory, fs_data_dirs, fs_metadata_dir), out, tables or None, given_provider(),
                          line)
     for tablet_id in result.dropped_tablets:
@@ -52,7 +53,7 @@ def backup(directory: str, out: str, tables: tuple[str, ...], fs_data_dirs: str,
                    f"Copied {_mib(result.copied_bytes)}, and kept {_mib(result.reused_bytes)} of the previous backup.")
 
 
-class _BackupLine(StatusLine):
+class BackupLine(StatusLine):
     def __call__(self, progress: BackupProgress) -> None:
         if self.is_due():
             share = progress.done_bytes / progress.total_bytes if progress.total_bytes else 1.0

@@ -77,6 +77,20 @@ def with_file_keys(command: _Command) -> _Command:
                              "server's directories.")(with_keys(command))
 
 
+def with_old_keys(command: _Command) -> _Command:
+    """Add the option for keys that were rotated, which the command gets as `old_keys`."""
+    def read(_context: click.Context, _option: click.Parameter, paths: tuple[str, ...]) -> list[bytes]:
+        if not paths:
+            return []
+        from kudu_storage.keys import read_key_file
+
+        return [read_key_file(path) for path in paths]
+
+    return click.option("--old_encryption_key_file", "--old-encryption-key-file", "old_keys", multiple=True,
+                        metavar="FILE", callback=read,
+                        help="File that holds a cluster key which was rotated since. It can be repeated.")(command)
+
+
 def given_provider() -> KeyProvider | None:
     """Return the provider that the running command's options name, or None if they do not ask for encryption."""
     provider: KeyProvider | None = click.get_current_context().meta.get(_PROVIDER)

@@ -18,6 +18,7 @@ from kudu_storage.process import own_process
 
 # name -> (module, attribute, one-line help shown without importing the module)
 COMMANDS: dict[str, tuple[str, str, str]] = {
+    "archive": ("kudu_storage.cli.archive", "archive", "Back up, check, expire and restore embedded data."),
     "backup": ("kudu_storage.cli.backup", "backup", "Back up an embedded log or tablets while they are written."),
     "cluster": ("kudu_storage.cli.online.cluster", "cluster", "Check, repair, rebalance and restart a cluster."),
     "fs": ("kudu_storage.cli.fs", "fs", "Format, check and inspect a server's file system."),

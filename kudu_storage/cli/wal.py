@@ -18,7 +18,7 @@ from click.core import ParameterSource
 
 from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.cli.hybrid_time import time_bound
-from kudu_storage.cli.keys import require_log_key, with_file_keys
+from kudu_storage.cli.keys import require_log_key, with_file_keys, with_old_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options
 from kudu_storage.cli.units import FractionalSeconds
 
@@ -51,6 +51,18 @@ class _LogPath(click.Path):
         if not self.dir_okay and os.path.isdir(value):
             self.fail(f"{os.fsdecode(value)} is a log directory; try: a file in it, such as wal-000000001", param, ctx)
         return str(super().convert(value, param, ctx))
+
+
+class _LogPathOrUrl(_LogPath):
+    def convert(self, value: str | os.PathLike[str], param: click.Parameter | None,
+                ctx: click.Context | None) -> str:
+        return os.fspath(value) if _is_url(os.fspath(value)) else super().convert(value, param, ctx)
+
+
+def _is_url(path: str) -> bool:
+    from kudu_storage.fs.object_stores.paths import address_prefix
+
+    return address_prefix(path) is not None and not os.path.exists(path)
 
 
 _EXISTING = _LogPath()
@@ -143,7 +155,7 @@ def stat(path: str, report: str) -> None:
 
 
 @wal.command()
-@click.argument("path", type=_EXISTING)
+@click.argument("path", type=_LogPathOrUrl())
 @click.option("--op-type", "--op_type", help="Match only this operation type, such as WRITE or CHANGE_CONFIG_OP.")
 @click.option("--index", "index_range", metavar="FIRST[-LAST]",
               help="Match only this log index, or this inclusive range of indexes.")
@@ -155,14 +167,25 @@ def stat(path: str, report: str) -> None:
 @click.option("--key", "key", metavar="VALUE", multiple=True,
               help="Match only writes to the row with this primary key. Repeat for each key column, in order.")
 @click.option("--limit", type=click.IntRange(min=1), help="Stop after this many matches.")
+@with_old_keys
 @with_file_keys
 def grep(path: str, op_type: str | None, index_range: str | None, term: int | None, since: int | None,
-         until: int | None, key: tuple[str, ...], limit: int | None) -> None:
+         until: int | None, key: tuple[str, ...], limit: int | None, old_keys: list[bytes]) -> None:
     """Find operations in a log directory or one segment. The exit code is 1 if none match, or if part of
     the log cannot be read.
+
+    PATH can also be the URL of an archived log. Its segments from --since to --until are downloaded to TMPDIR.
     """
+    indexes, context = parse_index_range(index_range), click.get_current_context()
+    for old_key in old_keys:
+        from kudu_storage.keys import readable_with
+
+        context.with_resource(readable_with(old_key))
+    if _is_url(path):
+        from kudu_storage.wal.archive.history.download import downloaded
+
+        path = context.with_resource(downloaded(path, since, until))
     require_log_key(path)
-    indexes = parse_index_range(index_range)
     from kudu_storage.wal.tools.grep import grep as run
     from kudu_storage.wal.tools.offline_log import OfflineLog
 

@@ -53,6 +53,13 @@ class SourcePermissions(NamedTuple):
         directories = directories or [Permissions(os.geteuid(), os.getegid(), 0, 0)]
         return cls(_common(directories), _common(files or directories))
 
+    @property
+    def for_any_files(self) -> Permissions:
+        """The most that a directory may allow if it alone has to keep out those who cannot read the source's files."""
+        directory, (group_bits, other_bits) = self.directory, self.file.bits_for(self.directory.group)
+        return directory._replace(group_bits=directory.group_bits if group_bits & stat.S_IROTH else 0,
+                                  other_bits=directory.other_bits if other_bits & stat.S_IROTH else 0)
+
 
 def _common(models: Sequence[Permissions]) -> Permissions:
     user, group, group_bits, other_bits = models[0]

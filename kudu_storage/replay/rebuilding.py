@@ -88,6 +88,7 @@ class Rebuilding:
     table_name: str | None = None
     new_keys: KeyProvider | None = None
     progress: Callable[[RebuildProgress], None] = lambda _: None
+    default_name: str | None = None                                 # of a table whose files record none
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
     _tablet_ids: list[str] = field(default_factory=list)            # of the tablets that were written
     _has_log: bool = False
@@ -205,7 +206,9 @@ class Rebuilding:
             return self._as_itself(files, result, writing)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
-        new = write_new_tablet(files, found, self.output.root, options, writing, table_name=self.table_name,
+        is_named = self.table_name is not None or found.rows.table_name or report.table
+        new = write_new_tablet(files, found, self.output.root, options, writing,
+                               table_name=self.table_name if is_named else self.default_name,
                                table_id=self._table_ids.setdefault(_table_of(files), secrets.token_hex(16)))
         done = replace(new.rebuilt, path=self.output.path)
         return _result(report, done.path, done.tablet_id, new.table_name, new.rows, [

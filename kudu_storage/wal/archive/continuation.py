@@ -64,8 +64,11 @@ class Archive:
         self.close()
 
     # -- continuing a backup -------------------------------------------------------------------------------------------
-    def continuing(self, log_directory: Path, *, server_uuid: str | None, until: int | None) -> Continuation:
+    def continuing(self, log_directory: Path, *, server_uuid: str | None, until: int | None,
+                   tablet_id: str | None = None, source_id: str | None = None) -> Continuation:
         """Return a backup's log with its continuation, which may stop once it has all operations before `until`.
+
+        A caller may know the `tablet_id` of an empty log, and the directory `source_id` that has gone on from it.
 
         Raises:
             NotFound: The archive has nothing of this log.
@@ -76,7 +79,8 @@ class Archive:
         with surveyed(str(log_directory), None) as backup:
             start, known = _end_of(backup, log_directory), [*backup.segments, *backup.empty]
             tablet_id = known[0].header.tablet_id.decode("ascii", "replace") if known \
-                else self._tablet_id_of_empty(start, server_uuid)
+                else tablet_id or self._tablet_id_of_empty(start, server_uuid)
+            start = start._replace(directory_id=source_id or start.directory_id)
             history = self.history(tablet_id, server_uuid)
             route = history.route(start, until, self.chosen_branch(history))
             result = continuation_of(backup, _explained(route, tablet_id), until)
@@ -100,7 +104,7 @@ class Archive:
         """Raise InvalidArgument if a branch or a surviving directory belongs to none of these logs."""
         if not (self._branches or self._surviving):
             return
-        ids = {_tablet_id_in(directory) for directory in log_directories}
+        ids = {tablet_id_in(directory) for directory in log_directories}
         if None in ids:     # A log without entries has no id yet.
             return
         for name in self._branches:
@@ -193,10 +197,10 @@ def _tablet_id_of(branch: str) -> str:
 
 def _log_in(root: Path, tablet_id: str) -> Path | None:
     directory = root / WALS / tablet_id if is_dir(root / WALS) else root
-    return directory if is_dir(directory) and _tablet_id_in(directory) == tablet_id else None
+    return directory if is_dir(directory) and tablet_id_in(directory) == tablet_id else None
 
 
-def _tablet_id_in(directory: Path) -> str | None:
+def tablet_id_in(directory: Path) -> str | None:
     for file in reversed(list_segments(directory)):
         with contextlib.suppress(*SPOILT), open_segment(file.path) as segment:
             return str(segment.header.tablet_id.decode("ascii", "replace"))
@@ -207,7 +211,7 @@ def _explained(route: Route, tablet_id: str) -> Route:
     """Give a route the better problem if its directory, which the user has named, is another log's."""
     timeline = route.branch.timeline
     if route.fit != Fit.CONTINUES and timeline.runs and not timeline.name.startswith(tablet_id) \
-            and _tablet_id_in(Path(timeline.path_of(timeline.last)).parent) not in (None, tablet_id):
+            and tablet_id_in(Path(timeline.path_of(timeline.last)).parent) not in (None, tablet_id):
         return replace(route, is_cut=False, problem=problem_at(timeline.name_of(timeline.last), Contradiction(
             "the segment belongs to another tablet or log", advice=OTHER_HISTORY)))
     return route

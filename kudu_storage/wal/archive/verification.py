@@ -16,13 +16,14 @@ _ADVICE: Final = ("kudu-storage wal repair --from with another copy of the log; 
 def require_intact(segment: Segment, tablet_id: str, note_progress: Callable[[], None]) -> None:
     """Read all of a segment that its writer has left. Raises CorruptionError or DiskError."""
     try:
-        _check(segment, tablet_id, note_progress)
+        verify_segment(segment, tablet_id, note_progress)
     except CorruptionError as error:
         raise type(error)(f"the segment cannot be archived: {error.detail}", path=segment.path,
                           segment=segment.name_sequence, offset=error.offset, advice=_ADVICE) from None
 
 
-def _check(segment: Segment, tablet_id: str, note_progress: Callable[[], None]) -> None:
+def verify_segment(segment: Segment, tablet_id: str, note_progress: Callable[[], None]) -> None:
+    """Like require_intact(), with the errors of a reader."""
     tally, scanner = EntryTally(), segment.scanner(whole=True)
     while (chunk := scanner.next_chunk()) is not None:
         tally.add(chunk)

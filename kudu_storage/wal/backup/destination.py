@@ -136,7 +136,7 @@ def _resolved(path: str | os.PathLike[str], sources: Sequence[str | os.PathLike[
         raise InvalidArgument("the path of the backup is empty")
     if (prefix := address_prefix(text)) is not None:
         raise InvalidArgument(f"a backup is a local directory, and cannot be at an address that begins with {prefix!r}",
-                              advice="a directory on a mounted file system")
+                              advice="a directory on a mounted file system, or `kudu-storage archive backup`")
     place = os.path.realpath(text)
     for source in map(os.path.realpath, sources):
         if _is_within(place, source):

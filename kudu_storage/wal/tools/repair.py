@@ -25,6 +25,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.files.encryption import content_offset
 from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict
 from kudu_storage.fs.files.presence import is_file
 from kudu_storage.fs.files.replacement import replace_file, sync_path
 from kudu_storage.fs.files.server_keys import key_for_reading
@@ -152,9 +153,20 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
         record_former_end(target, highest_named(log.path), Disk())
         if (manifest := _manifest_of(log)) is not None:
             replace_file(os.path.join(target, _FORMER_MANIFEST), encode_manifest(manifest), verbatim=True)
+    _restrict_files(target, log)
     sync_path(target)
     remove_manifest(target, Disk())
     return report
+
+
+def _restrict_files(target: str, log: OfflineLog) -> None:
+    """Give the output's files the owner of the log, and no more readers."""
+    model = directory = Permissions.reaching(log.path, seen_from=target)
+    for file in log.files[-1:]:
+        with contextlib.suppress(OSError):
+            model = Permissions.of(file.file.path).behind(directory)
+    for name in set(os.listdir(target)) - {"lost+found"}:
+        restrict(os.path.join(target, name), model)
 
 
 def _manifest_of(log: OfflineLog) -> LogManifest | None:
@@ -309,11 +321,14 @@ def _prepare(directory: str, out: str | os.PathLike[str], sources: Iterable[str]
         if os.path.commonpath([os.path.realpath(target), source]) == source:
             raise InvalidArgument("the output directory is the input directory or is inside it", path=target)
     try:
-        os.makedirs(target, exist_ok=True)
-        if os.listdir(target):
+        allowed = Permissions.reaching(directory, seen_from=target)
+        if target in make_parents(target, allowed, Disk()):
+            restrict(target, allowed)
+        if set(os.listdir(target)) - {"lost+found"}:
             raise InvalidArgument("the output directory is not empty", path=target, advice="name a new directory")
     except OSError as error:
-        raise DiskError(f"cannot use the output directory: {error.strerror}", path=target) from error
+        cause = os.strerror(error.errno) if error.errno else error
+        raise DiskError(f"cannot use the output directory: {cause}", path=target) from error
     unfinished = LogManifest(1, UNFINISHED_SEQUENCE, 0, Position(UNFINISHED_SEQUENCE), UNFINISHED_SEQUENCE, None)
     replace_file(os.path.join(target, MANIFEST_NAME), encode_manifest(unfinished), verbatim=True)
     if key is not None:

@@ -1,0 +1,13 @@
+"""A repository: the dated backups and the archived segments of embedded logs and tablets, in a directory or at a URL.
+
+Each function is also a command of `kudu-storage archive`. docs/formats/repository.md has the layout and the protocols.
+"""
+from kudu_storage.archive.backing_up import BackupReport, backup
+from kudu_storage.archive.checking import CheckReport, check
+from kudu_storage.archive.choosing import choose
+from kudu_storage.archive.expiry import ExpiryReport, expire
+from kudu_storage.archive.listing import BackupInfo, BranchInfo, LogInfo, Span, list_backups
+from kudu_storage.archive.restoring import RestoreReport, restore
+
+__all__ = ["BackupInfo", "BackupReport", "BranchInfo", "CheckReport", "ExpiryReport", "LogInfo", "RestoreReport",
+           "Span", "backup", "check", "choose", "expire", "list_backups", "restore"]

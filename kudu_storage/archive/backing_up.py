@@ -1,0 +1,172 @@
+"""Adds a backup to a repository. It is taken and verified in a scratch directory, and then packed."""
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from kudu_storage.archive import access
+from kudu_storage.archive.access import AnyPath, Key
+from kudu_storage.archive.catalog import open_catalog
+from kudu_storage.archive.listing import BackupInfo, backup_info
+from kudu_storage.archive.stored.claims import claimed
+from kudu_storage.archive.stored.files import RECORDS, Repository, entries, is_there, read
+from kudu_storage.archive.stored.packs import Packs
+from kudu_storage.archive.stored.records import RESTORED, Record, Restored, next_id, read_records
+from kudu_storage.common import arguments
+from kudu_storage.common.backup_results import BackupProgress, Progress
+from kudu_storage.embedded.backup.directory import back_up
+from kudu_storage.errors import DiskError, InvalidArgument, NotFound, WaitTimeout
+from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
+from kudu_storage.fs.files.layout import WALS, TabletFiles, segment_sequence
+from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.scratch import scratch_directory
+from kudu_storage.fs.files.server_keys import DirectoryKey, find_key
+from kudu_storage.fs.object_stores.paths import without_secrets
+from kudu_storage.fs.roots import ServerRoots, server_roots
+from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.replay.output_directory import SourcePermissions
+from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive_record import RESET, read_record
+from kudu_storage.wal.backup.manifest import read_manifest
+
+
+@dataclass(frozen=True, slots=True)
+class BackupReport:
+    """A backup that is stored and verified.
+
+    Attributes:
+        name: The name under which it is restored.
+        backup: Its id, time and sizes.
+        warnings: What needs attention, such as a fork, or a log that archives elsewhere.
+    """
+
+    name: str
+    backup: BackupInfo
+    warnings: tuple[str, ...]
+
+
+def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: Key = None,
+           fs_data_dirs: str | Sequence[AnyPath] = "", fs_metadata_dir: AnyPath = "",
+           scratch_dir: AnyPath | None = None, progress: Progress | None = None) -> BackupReport:
+    """Add a dated backup of a log, or of all tablets in a directory, while other processes write them.
+
+    It stores only the blocks and segments that the previous backup lacks. It reads back all that it needs, so what
+    has become corrupt in the repository is stored again.
+
+    Args:
+        source: The directory of a log, or the WAL root of tablets.
+        location: The directory or URL that the option `archive` names.
+        name: The name in the repository. It defaults to the last part of `source`.
+        key: The key of an encrypted source. The backup is encrypted too, but its name, host and path are not.
+        fs_data_dirs, fs_metadata_dir: As for `Tablet.open()`.
+        scratch_dir: A directory with space for a copy of the source. It defaults to `TMPDIR`, or else /var/tmp.
+        progress: A function that is called with a `BackupProgress`. An exception from it cancels the backup.
+
+    Raises:
+        InvalidArgument: The name belongs to another directory, or the location is in the source.
+        NotFound: The source is missing, or the location lacks what the log has archived there.
+        CorruptionError, MissingKey, DiskError: As for `backup_directory()`. Earlier backups are unchanged.
+    """
+    roots = server_roots(source, fs_data_dirs, fs_metadata_dir)
+    name = roots.wal_root.name if name is None else arguments.text(name, "name")
+    if not name:
+        raise InvalidArgument("the name of the backup is empty")
+    with access.opened(location, key) as repository, scratch_directory(scratch_dir) as scratch:
+        archived = _archived_logs(repository, roots)
+        warnings = list(dict.fromkeys(_check_location(repository, roots)))
+        home, started, copy = repository.home_of(name), access.now(), scratch / "backup"
+        backup_id, (earlier, _) = next_id(home / RECORDS, started), read_records(home)
+        newest = list({record.directory_id: record for record in earlier}.values())
+        with contextlib.ExitStack() as stack:
+            if earlier:     # The claim also keeps the segments that will continue this backup.
+                claim = stack.enter_context(claimed(repository, home, backup_id, newest, is_required=True))
+            back_up(roots, copy, None, access.provider_for(key), progress)
+            record, server_key = _describe(roots, copy, backup_id, name, started, archived)
+            _require_name(record, earlier, repository)
+            repository.create_home(home, SourcePermissions.of(
+                _logs_of(roots), home if isinstance(home, Path) else os.sep).for_any_files)
+            if not earlier:
+                claim = stack.enter_context(claimed(repository, home, backup_id, [], is_required=True))
+            base = next((one.packs for one in newest if (one.directory_id, one.key) == (record.directory_id, record.key)
+                         and is_there(home / RECORDS / one.id)), [])        # claims.C1
+            record = replace(record, packs=Packs(repository, home, server_key).store(
+                copy, backup_id, base, lambda *counts: progress and progress(BackupProgress("copying", *counts))))
+            path, data = home / RECORDS / backup_id, encode_checked(record.to_json())
+            if is_there(claim):
+                repository.write(path, data)
+            if not is_there(claim):     # claims.C3
+                repository.delete(path)
+                raise WaitTimeout("`archive expire` has taken this backup for abandoned, because it ran for a day",
+                                  path=str(home), advice="check the clocks, and back up again")
+            if read(path) != data:
+                raise DiskError("the repository does not return what was written", path=str(path))
+        if any(one.directory_id != record.directory_id for one in newest):
+            with open_catalog(repository, scratch) as catalog:
+                if len((service := catalog.find(name)).current) > 1:
+                    warnings.append(str(service.fork_error(service.current)))
+        return BackupReport(name, backup_info(record), tuple(warnings))
+
+
+def _logs_of(roots: ServerRoots) -> list[TabletFiles]:
+    return list(roots.tablets()) if is_dir(roots.wal_root / WALS) else [TabletFiles("", roots.wal_root)]
+
+
+def _archived_logs(repository: Repository, roots: ServerRoots) -> set[str]:
+    """Return the ids of the archived logs. Raises InvalidArgument for a location that cannot be a repository."""
+    root = repository.root
+    if isinstance(root, Path) and root.resolve().is_relative_to(roots.wal_root.resolve()):
+        raise InvalidArgument(f"a backup cannot be in its source, {roots.wal_root}", path=str(root),
+                              advice="a location outside it, preferably on another disk")
+    names = [path.name for path in entries(root)]
+    if WALS in names or any(map(segment_sequence, names)):
+        raise InvalidArgument("the location holds a log or tablets, so it is not a repository", path=str(root),
+                              advice="the directory or URL that the option archive names")
+    return {timeline[0] for timeline in map(parse_timeline, names) if timeline}
+
+
+def _check_location(repository: Repository, roots: ServerRoots) -> Iterator[str]:
+    """Yield a warning for each log that archives elsewhere. Raises NotFound if the archive's disk is not mounted."""
+    root = repository.root
+    for files in _logs_of(roots):
+        if (remembered := read_record(files.wal_dir)) is None:
+            continue
+        place, own = (os.path.realpath(remembered.location), os.path.realpath(root)) if isinstance(root, Path) \
+            else (remembered.location, without_secrets(repository.address))
+        is_here = bool(remembered.sequence) and is_dir(root / remembered.timeline)
+        if place == own and remembered.sequence and not is_here:
+            raise NotFound("the location lacks the segments that the log has archived there", path=str(root),
+                           advice=f"mount its disk; if the archive is lost, begin a new one with {RESET}")
+        if not is_here and own not in (place, os.path.dirname(place)):      # A server has a subdirectory.
+            yield (f"the log archives to {remembered.location}, so a restore from this location will lack the writes "
+                   "after its last backup")
+
+
+def _describe(roots: ServerRoots, copy: Path, backup_id: str, name: str, started: int, archived: set[str]
+              ) -> tuple[Record, DirectoryKey | None]:
+    """Return the record of a backup without its packs, and its key."""
+    manifest = read_manifest(str(copy))
+    assert manifest is not None
+    log, end = next(iter(manifest.logs.items()))
+    key = find_key(copy / log)
+    tables = {files.tablet_id: read_superblock(files.superblock_path).table_name
+              for files in _logs_of(server_roots(copy)) if key is None and files.superblock_path is not None}
+    restored = decode_checked(read(roots.wal_root / RESTORED) or b"", lambda stored: Restored(*stored))
+    record = Record(backup_id, name, started, end.directory_id, os.uname().nodename, os.path.realpath(roots.wal_root),
+                    restored, manifest, tables, [], [], SourcePermissions.of(_logs_of(roots), os.sep),
+                    key and key.wrapped, [])
+    archiving = {files.tablet_id or manifest.source_id for files in _logs_of(roots)
+                 if (remembered := read_record(files.wal_dir)) and remembered.sequence}
+    return replace(record, archived_logs=sorted(archived & archiving),
+                   other_logs=sorted(archived - record.ends.keys())), key
+
+
+def _require_name(record: Record, earlier: Sequence[Record], repository: Repository) -> None:
+    """Refuse a directory that has nothing in common with those that have the name."""
+    ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
+    if earlier and not any(one.directory_id == record.directory_id or one.path == record.path
+                           or one.manifest.source_id in ids for one in earlier):
+        raise InvalidArgument(f"the name {record.name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
+                              path=str(repository.root), advice="another name, with --name or the argument name")

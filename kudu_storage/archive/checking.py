@@ -1,0 +1,201 @@
+"""Proves that a repository can be restored, by a restore into a scratch directory and by reading all else."""
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import shutil
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+from kudu_storage.archive import access
+from kudu_storage.archive.access import Age, AnyPath, Key
+from kudu_storage.archive.catalog import Catalog, later_logs, open_catalog
+from kudu_storage.archive.listing import corrupt_records, log_info, starts_of
+from kudu_storage.archive.restored_logs import RestoreOptions
+from kudu_storage.archive.restoring import restore_source, surviving_directory
+from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.stored.claims import claimed
+from kudu_storage.archive.stored.files import RECORDS, is_there
+from kudu_storage.archive.stored.packs import PackChecks
+from kudu_storage.common.hybrid_time import time_text, to_micros
+from kudu_storage.common.times import duration_text
+from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
+from kudu_storage.fs.files.layout import WALS, find_tablets
+from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.wal.archive.continuation import tablet_id_in
+from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
+from kudu_storage.wal.archive.verification import verify_segment
+from kudu_storage.wal.find_operation import find_operation
+from kudu_storage.wal.log_inspection import first_entries
+from kudu_storage.wal.reader import list_segments, open_segment
+
+_AHEAD_S_MAX: Final = 900       # by which the clock of a backup may have been ahead of this one
+
+
+@dataclass(frozen=True, slots=True)
+class CheckReport:
+    """The check of one name. It has passed if there are no problems.
+
+    Attributes:
+        name: The name of the backups, or the tablet id of a log that has none.
+        count: The rows or entries that were restored, or None if nothing was.
+        last_time: The time of the last operation that was restored, or None.
+        problems: What cannot be restored, or is too old.
+        warnings: What needs attention, but fails no restore.
+    """
+
+    name: str
+    count: int | None
+    last_time: datetime | None
+    problems: tuple[str, ...]
+    warnings: tuple[str, ...]
+
+
+def check(location: AnyPath, name: str | None = None, *, max_age: Age | None = None, max_lag: Age | None = None,
+          latest: bool = False, branch: str | None = None, key: Key = None, old_keys: Sequence[bytes] = (),
+          scratch_dir: AnyPath | None = None) -> list[CheckReport]:
+    """Restore the latest state of each name from the repository alone, and verify all that earlier times need.
+
+    Args:
+        location: The repository.
+        name: The only name to check. Without it, a log that has no backup is a warning.
+        max_age: The age that the newest backup may have, such as "25h". A quiet log passes.
+        max_lag: The age of the oldest write that a restore may lack. On the service's host, its log shows which writes
+            those are. Elsewhere, a log that is quiet for longer fails too.
+        latest: Check only the latest state, and not the earlier backups and segments.
+        branch: The branch to check instead of the current one. It requires `name`.
+        key, old_keys: As for `restore()`.
+        scratch_dir: A directory with space for a restore. It defaults to `TMPDIR`, or else /var/tmp.
+
+    Raises:
+        NotFound: The location is missing, has no backups, or lacks the name.
+        InvalidArgument, DiskError: An argument is invalid, or the location cannot be listed.
+    """
+    max_age_s, max_lag_s = access.age_seconds(max_age, "max_age"), access.age_seconds(max_lag, "max_lag")
+    if branch is not None and name is None:
+        raise InvalidArgument("a branch requires its name too")
+    started = access.now()
+    with access.opened(location, key, old_keys) as repository, open_catalog(repository, scratch_dir) as catalog:
+        services = catalog.select(name)
+        if not any(service.records or service.corrupt for service in services):
+            raise NotFound("there are archived segments, but no backup that this user may read",
+                           path=str(repository.root), advice="kudu-storage archive backup")
+        checking = _Check(catalog, started, max_age_s, max_lag_s, latest, branch)
+        return [*map(checking.run, services),
+                *(CheckReport(one, None, None, (), ("it was not checked, because this user may not read it",))
+                  for one in catalog.unreadable if name is None)]
+
+
+@dataclass(frozen=True, slots=True)
+class _Check:
+    catalog: Catalog
+    started: int
+    max_age_s: float | None
+    max_lag_s: float | None
+    only_latest: bool
+    branch: str | None
+
+    def run(self, service: Service) -> CheckReport:
+        problems = [] if self.only_latest and service.records else list(corrupt_records(service))
+        if not service.records:
+            return CheckReport(service.name, None, None, tuple(problems), ("it has no backup, and was not checked",))
+        out, restored = self.catalog.scratch / secrets.token_hex(8), None
+        with claimed(self.catalog.repository, service.home, out.name, service.records, is_required=False):
+            if not all(is_there(service.home / RECORDS / record.id) for record in service.records):     # claims.C1
+                with open_catalog(self.catalog.repository, self.catalog.scratch) as catalog:
+                    return replace(self, catalog=catalog).run(catalog.find(service.name))
+            try:
+                source = service.pick(None, self.branch)
+                problems += self._age_problems(source)
+                problems += self._lag_problems(source)
+                problems += self._file_problems(service, source)
+                restored = restore_source(self.catalog, service, source, out,
+                                          RestoreOptions(timeline=None if self.branch == source.id else self.branch))
+            except KuduStorageError as error:
+                problems.append(str(error))
+            finally:
+                shutil.rmtree(out, ignore_errors=True)
+        if restored is None:
+            return CheckReport(service.name, None, None, tuple(dict.fromkeys(problems)), ())
+        return CheckReport(service.name, sum(result.count for result in restored.results),
+                           max(filter(None, (result.last_time for result in restored.results)), default=None),
+                           tuple(dict.fromkeys(problems)), restored.warnings)
+
+    def _age_s(self, timestamp: int) -> float:
+        return to_micros(self.started - timestamp) / 1e6
+
+    def _age_problems(self, source: Source) -> Iterator[str]:
+        if self.max_age_s is None:
+            return
+        if not source.records:
+            yield f"branch {source} has no backup of its own"
+        elif (age_s := self._age_s(source.records[-1].started)) > self.max_age_s:
+            yield f"the newest backup is {duration_text(age_s)} old, which is more than {duration_text(self.max_age_s)}"
+        elif age_s < -_AHEAD_S_MAX:
+            yield f"the newest backup is dated {time_text(source.records[-1].started)}, so a clock is or was wrong"
+
+    def _lag_problems(self, source: Source) -> Iterator[str]:
+        if self.max_lag_s is None:
+            return
+        newest, root = source.records[-1] if source.records else None, surviving_directory(source, True)
+        local = {} if root is None else {files.tablet_id: files.log_dir or files.wal_dir for files in find_tablets(root)
+                                         } if is_dir(root / WALS) else {tablet_id_in(root) or "": root}
+        for tablet_id in local or (source.logs if newest is None else [*newest.ends, *later_logs(source, newest)]):
+            end = newest and newest.ends.get(tablet_id)
+            index, timestamp = end.last.index if end else 0, newest.started if newest else 0
+            for branch in source.logs[tablet_id].current() if tablet_id in source.logs else ():
+                index, timestamp = max(index, branch.last_index), max(timestamp, branch.end_timestamp)
+            if tablet_id in local:
+                timestamp = _time_of(local[tablet_id], index + 1, timestamp) or self.started
+            if not -_AHEAD_S_MAX <= self._age_s(timestamp) <= self.max_lag_s:
+                yield (f"the repository lacks {'the' if local else 'any'} writes to log {tablet_id} from "
+                       f"{time_text(timestamp)} on, which is not within the last {duration_text(self.max_lag_s)}")
+
+    def _file_problems(self, service: Service, chosen: Source) -> Iterator[str]:
+        checks = PackChecks(service.home)
+        for source in [chosen] if self.only_latest or self.branch else service.sources:
+            for record in source.records[-1 if self.only_latest else 0:]:
+                if trouble := checks.trouble(record.packs):
+                    yield f"backup {record.id} cannot be restored: {trouble}"
+                try:
+                    access.key_of(record, self.catalog.scratch)
+                except MissingKey as error:
+                    yield str(error)
+            if not self.only_latest and (source.records or source is chosen):
+                for tablet_id in source.logs:
+                    if source is chosen and self.branch in (None, source.id):
+                        yield from log_info(self.catalog, service, source, tablet_id).problems
+                    yield from _segment_problems(service, source, tablet_id)
+
+
+def _time_of(log: Path, index: int, if_collected: int) -> int | None:
+    """Return the time of an operation of a log that is in use, or None if it is yet to be written."""
+    paths = [file.path for file in list_segments(log)]
+    with contextlib.suppress(NotFound):     # Log GC has just removed a segment.
+        if paths and (first_entries(paths[0]).min_replicate_index or 0) > index:
+            return if_collected or 1
+        found = find_operation(reversed(paths), index)
+        return found and found[1]
+    return if_collected or 1
+
+
+def _segment_problems(service: Service, source: Source, tablet_id: str) -> Iterator[str]:
+    """Read each segment that continues a backup. A remote one is removed again at once."""
+    first: dict[StoredTimeline, int] = {}
+    for _, end in starts_of(service, source, tablet_id):
+        for timeline, sequences in (piece for route in source.logs[tablet_id].routes(end) for piece in route.pieces):
+            first[timeline] = min(sequences.start, first.get(timeline, sequences.start))
+    for timeline, start in first.items():
+        for sequence in (sequence for sequence in timeline.sequences() if sequence >= start):
+            path = timeline.path_of(sequence)
+            try:
+                with open_segment(path) as segment:
+                    verify_segment(segment, tablet_id, lambda: None)
+            except (CorruptionError, Unsupported) as error:
+                yield f"{timeline.name_of(sequence)} is corrupt: {error.detail}"
+            if not isinstance(timeline.location, Path):
+                os.unlink(path)

@@ -1,0 +1,218 @@
+"""Deletes the backups and the archived segments that a retention policy does not need.
+
+X1  Only an intact backup on its source's own history counts towards the policy, and a source that counts keeps one.
+X2  The order is: retirements, records, packs, and each timeline's segments from the oldest on. Packs and segments are
+    deleted because no record or claim needs them, so the next run finishes what a killed one has begun.
+X3  A timeline keeps its last segment with operations, by which its log and other branches recognize it.
+X4  A timeline is shortened only if its directory has a backup, or it was retired.
+"""
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from kudu_storage.archive.access import Age, AnyPath, Key, age_seconds, opened
+from kudu_storage.archive.catalog import Catalog, open_catalog, retirement_of
+from kudu_storage.archive.listing import corrupt_records
+from kudu_storage.archive.retention import Retention
+from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.stored.claims import read_claims
+from kudu_storage.archive.stored.files import PACKS, RECORDS, RETIRED, entries, read
+from kudu_storage.archive.stored.packs import PackChecks
+from kudu_storage.archive.stored.records import Record, number_of, read_records
+from kudu_storage.common import arguments
+from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.errors import Contradiction, InvalidArgument, NotFound
+from kudu_storage.fs.files.layout import segment_name, segment_sequence
+from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.wal.archive.history import Branch
+from kudu_storage.wal.archive.layout import EXPIRED
+
+
+@dataclass(frozen=True, slots=True)
+class ExpiryReport:
+    """What was deleted under one name, or what a dry run would delete.
+
+    Attributes:
+        name: The name of the backups.
+        kept, deleted: The ids of backups, oldest first.
+        segment_count: The number of archived segments that were deleted.
+        problems: Why more was kept than the policy asks for, such as a corrupt backup.
+    """
+
+    name: str
+    kept: tuple[str, ...]
+    deleted: tuple[str, ...]
+    segment_count: int
+    problems: tuple[str, ...]
+
+
+def expire(location: AnyPath, name: str | None = None, *, keep: int | None = None, keep_within: Age | None = None,
+           dry_run: bool = False, key: Key = None, old_keys: Sequence[bytes] = ()) -> list[ExpiryReport]:
+    """Delete the backups that neither `keep` nor `keep_within` keeps, and the segments that only they need.
+
+    It is safe beside archivers, backups and restores, and when it is killed. It reads the backups that it keeps, and a
+    corrupt one does not count. Each branch of a fork has its own count. Logs without any backup are left alone. Backups
+    outside the repository are unknown to it, and may lose the segments that continue them.
+
+    Args:
+        location: The repository.
+        name: The only name to expire.
+        keep: The number of backups to keep.
+        keep_within: Keep all that restores any time within this duration before the newest backup, such as "30d". An
+            unusual pause between two backups that is longer than that does not count, as a wrong clock looks the same.
+        dry_run: Change nothing, and report what would be deleted.
+        key, old_keys: Without its keys, an encrypted log that has several timelines may keep more segments.
+
+    Raises InvalidArgument, NotFound or DiskError.
+    """
+    if keep is None and keep_within is None:
+        raise InvalidArgument("say what to keep, with keep, keep_within or both")
+    retention = Retention(1 if keep is None else arguments.bounded(keep, "keep", 1),
+                          age_seconds(keep_within, "keep_within") or 0)
+    with opened(location, key, old_keys) as repository, open_catalog(repository) as catalog:
+        if not (services := [service for service in catalog.select(name) if service.records or service.corrupt]):
+            raise NotFound("there is no backup, so all archived segments are still needed", path=str(repository.root),
+                           advice="kudu-storage archive backup")
+        if name not in (None, services[0].name):
+            raise InvalidArgument(f"{name!r} is backed up with its whole directory, and expires with that",
+                                  advice=f"the name {services[0].name!r}")
+        deletion = _Deletion(catalog, dry_run)
+        return [deletion.run(_Plan(service, retention)) for service in services]
+
+
+class _Plan:
+    """The backups of one name that stay, and the sources of which nothing does."""
+
+    def __init__(self, service: Service, retention: Retention) -> None:
+        self.service, self._retention, self._checks = service, retention, PackChecks(service.home)
+        self.problems = list(corrupt_records(service))
+        oldest = {source: self._oldest_kept(source) for source in service.current}
+        horizon = next(iter(oldest.values())) if len(oldest) == 1 else None
+        pinned = {record.id for claim in read_claims(service.home) if not claim.is_stale for record in claim.records}
+        self.kept = {record for record in service.records if record.id in pinned}
+        self.retired: list[Source] = []
+        for source in service.sources:
+            if source not in oldest and horizon is not None and self.kept.isdisjoint(source.records) and (
+                    source.records[-1].number < horizon.number if source.records
+                    else source.last_used < horizon.started):
+                self.retired.append(source)
+            elif source.records:
+                first = (oldest[source] if source in oldest else self._oldest_kept(source)) or source.records[0]
+                self.kept.update(record for record in source.records if record.number >= first.number)
+            else:       # A restored log needs its original's backups until it has one of its own.
+                self.kept.update(filter(source.continues, service.records))
+        self.deleted = sorted([*(record.id for record in service.records if record not in self.kept),
+                               *(one for one in service.corrupt if horizon and number_of(one) < horizon.number)])
+
+    def _oldest_kept(self, source: Source) -> Record | None:
+        """Return the backup with which a source fulfils the policy, or None if it does not yet (X1)."""
+        usable = source.records[::-1]
+        while count := self._retention.kept_count([to_micros(record.started) / 1e6 for record in usable]):
+            troubles = {record: trouble for record in usable[:count] if (trouble := self._trouble(source, record))}
+            if not troubles:
+                return usable[count - 1]
+            self.problems += [f"backup {record.id} does not count: {trouble}" for record, trouble in troubles.items()]
+            usable = [record for record in usable if record not in troubles]
+        return None
+
+    def _trouble(self, source: Source, record: Record) -> str | None:
+        try:
+            routes = source.routes(record).values()
+        except InvalidArgument as fork:
+            return str(fork)
+        return next((route.problem.detail for route in routes
+                     if route.problem and route.problem.kind == Contradiction.kind), self._checks.trouble(record.packs))
+
+
+class _Deletion:
+    """Performs plans (X2). A dry run takes the same decisions."""
+
+    def __init__(self, catalog: Catalog, is_dry: bool) -> None:
+        self._catalog, self._repository, self._is_dry = catalog, catalog.repository, is_dry
+        self._deleted: set[str] = set()
+
+    def run(self, plan: _Plan) -> ExpiryReport:
+        home, retired = plan.service.home, [branch for source in plan.retired for branch in source.branches]
+        self._deleted.update(plan.deleted)
+        packs = entries(home / PACKS, with_unfinished=True)     # Their writers have made their claims by now.
+        if not self._is_dry:
+            backed_up = {record.directory_id for record in self._catalog.records if record.id not in self._deleted}
+            for branch in retired:
+                if branch.timeline.directory_id not in backed_up:
+                    self._retire(home, branch)
+            for path in (*(home / RECORDS / one for one in plan.deleted),
+                         *(claim.path for claim in read_claims(home) if claim.is_stale)):
+                self._repository.delete(path)
+            self._repository.sync(home / RECORDS)
+        needed, writers = self._still_needed(home)
+        names = {pack.name for record in needed for pack in record.packs}
+        for path in () if self._is_dry else packs:
+            if path.name not in names and path.name.lstrip(".").partition(".")[0] not in writers:
+                self._repository.delete(path)
+        count = sum(self._shorten(branch, first) for branch, first in self._first_needed(plan, retired, needed))
+        return ExpiryReport(plan.service.name, tuple(sorted(record.id for record in plan.kept)), tuple(plan.deleted),
+                            count, tuple(plan.problems))
+
+    def _retire(self, home: Location, branch: Branch) -> None:
+        if not self._is_dry and not self._catalog.is_retired(branch):
+            self._repository.write(home / RETIRED / retirement_of(branch), b"\n")
+
+    def _still_needed(self, own: Location) -> tuple[list[Record], set[str]]:
+        """Return the backups of all names that are left or claimed, and the ids of those whose packs are unknown."""
+        needed, writers = [], set()
+        for home in self._repository.homes():
+            with contextlib.suppress(*(() if home == own else (PermissionError,))):     # It is another user's.
+                # A claim that has become stale only now has not been removed, so its backup may still complete.
+                claims = [claim for claim in read_claims(home) if not (self._is_dry and claim.is_stale)]    # claims.C1
+                records, corrupt = read_records(home)
+                needed += [record for claim in claims for record in claim.records]
+                needed += [record for record in records if record.id not in self._deleted]
+                writers |= {*corrupt, *(claim.path.name for claim in claims)}
+        return needed, writers
+
+    def _first_needed(self, plan: _Plan, retired: list[Branch], needed: list[Record]) -> Iterator[tuple[Branch, int]]:
+        """Yield the name's timelines that may be shortened, each with the first segment that a backup needs (X4)."""
+        owners = {branch: source for source in plan.service.sources for branch in source.branches}
+        earlier = {path.name for path in entries(plan.service.home / RETIRED)}
+        for tablet_id, history in self._catalog.histories.items():
+            if not (branches := [one for one in history.branches if one in owners or retirement_of(one) in earlier]):
+                continue
+            ends = [record.ends[tablet_id] for record in needed if tablet_id in record.ends]
+            pieces = [piece for end in ends for route in history.routes(end)
+                      if route.branch not in retired and not self._catalog.is_retired(route.branch)
+                      for piece in route.pieces]
+            for branch in branches:
+                owner = owners[branch].directory_id if branch in owners else branch.timeline.directory_id
+                records = [record for record in needed if record.directory_id == owner]
+                if not records and branch not in retired and retirement_of(branch) not in earlier:
+                    continue
+                first = min([math.inf, *(_first_for(record, tablet_id) for record in records),
+                             *(piece.sequences.start for piece in pieces if piece.timeline is branch.timeline),
+                             *(end.sequence for end in ends if history.lacks_key)])
+                if first == math.inf and records:       # Its table was dropped before the oldest backup.
+                    self._retire(plan.service.home, branch)
+                yield branch, int(min(first - 1, branch.last))
+
+    def _shorten(self, branch: Branch, first: int) -> int:
+        """Delete a timeline's segments below a number, and return how many."""
+        timeline = branch.timeline
+        while timeline.has(first) and (outline := timeline.outline(first)) and not outline.last_index:      # X3
+            first -= 1
+        runs = [old for run in timeline.runs if (old := range(run.start, min(run.stop, first)))]
+        if runs and not self._is_dry:
+            marker = timeline.location / EXPIRED
+            if first > (segment_sequence((read(marker) or b"").decode("latin-1").strip()) or 0):
+                self._repository.write(marker, f"{segment_name(first)}\n".encode())
+            for sequence in (sequence for run in runs for sequence in run):
+                self._repository.delete(timeline.location / segment_name(sequence))
+        return sum(map(len, runs))
+
+
+def _first_for(record: Record, tablet_id: str) -> float:
+    """A table that was created after a backup needs all its segments, and one that was dropped before it none."""
+    if tablet_id in record.ends:
+        return record.ends[tablet_id].sequence
+    return math.inf if tablet_id in record.other_logs else 0

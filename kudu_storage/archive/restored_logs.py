@@ -1,0 +1,219 @@
+"""Rebuilds each log of an unpacked backup, and the tables that were created after it (archive/restoring.Z1)."""
+from __future__ import annotations
+
+import contextlib
+import itertools
+import shutil
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from kudu_storage.archive import access
+from kudu_storage.archive.catalog import Catalog, later_logs
+from kudu_storage.archive.listing import first_timestamp
+from kudu_storage.archive.sources import Source
+from kudu_storage.archive.stored.records import Record
+from kudu_storage.common.hybrid_time import time_text, to_datetime
+from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment, NotFound
+from kudu_storage.fs.blocks import BlockManager, open_block_manager
+from kudu_storage.fs.files.key_providers import KeyProvider
+from kudu_storage.fs.files.layout import WALS, TabletFiles, find_tablets
+from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.replacement import sync_path
+from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.replay.log_replay import ReplayOptions
+from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.wal.archive.continuation import Archive, Continuation, tablet_id_in
+from kudu_storage.wal.archive.history import History
+from kudu_storage.wal.backup.manifest import MANIFEST
+from kudu_storage.wal.reader import list_segments
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOptions:
+    """The arguments of restore(). The result must reach the end of `passed_over`, which is a corrupt backup."""
+
+    at: int | None = None
+    tables: list[str] | None = None
+    timeline: str | None = None
+    surviving: Path | None = None
+    allow_short_log: bool = False
+    new_keys: KeyProvider | None = None
+    progress: Callable[[RebuildProgress], None] = lambda _: None
+    passed_over: Record | None = None
+
+
+class _SourceArchive(Archive):
+    """The archive without the branches of other directories. It lists each log again, after the backup was claimed."""
+
+    def __init__(self, address: str, source: Source, record: Record | None, options: RestoreOptions, scratch: Path
+                 ) -> None:
+        super().__init__(address, branches=filter(None, [options.timeline]),
+                         surviving=filter(None, [options.surviving]), scratch_parent=scratch,
+                         on_download=lambda *counts: options.progress(RebuildProgress("fetching", *counts)))
+        self._source, self._record, self._at = source, record, options.at
+        self._histories: dict[str, History] = {}
+
+    def history(self, tablet_id: str, server_uuid: str | None = None) -> History:
+        if tablet_id not in self._histories:
+            whole = super().history(tablet_id, self._record.server_uuid if self._record else None)
+            self._histories[tablet_id] = whole if self._record is None else self._source.part_of(whole, tablet_id)
+        return self._histories[tablet_id]
+
+    def has(self, tablet_id: str) -> bool:
+        try:
+            return bool(tablet_id and self.history(tablet_id).branches)
+        except NotFound:
+            if tablet_id in self._source.logs:
+                raise
+            return False
+
+    def continuation(self, files: TabletFiles) -> Continuation:
+        """Continue a log of the backup, or an empty directory, with the segments of that tablet id."""
+        return self.continuing(files.wal_dir, server_uuid=None, until=self._at, tablet_id=files.tablet_id,
+                               source_id=self._source.directory_id)
+
+
+class RestoredLogs:
+    """One restore from `record`, which is unpacked under its id in the output's scratch directory.
+
+    Attributes:
+        are_all: After rebuild(), whether no table was left out on request.
+    """
+
+    def __init__(self, catalog: Catalog, source: Source, record: Record | None, rebuilding: Rebuilding,
+                 options: RestoreOptions) -> None:
+        self._catalog, self._source, self._record = catalog, source, record
+        self._rebuilding, self._options, self._scratch = rebuilding, options, rebuilding.output.scratch
+        self._started = access.now()
+        self._archive = _SourceArchive(catalog.repository.address, source, record, options, self._scratch)
+        self._surviving = {files.tablet_id: files for files in find_tablets(options.surviving)} \
+            if options.surviving is not None and is_dir(options.surviving / WALS) else {}
+        self.warnings: list[str] = []
+        self.are_all = True
+
+    def rebuild(self) -> list[RebuildResult]:
+        record = self._record
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(self._archive)
+            if record is None:
+                return [self._from_start(tablet_id) for tablet_id in self._select(dict.fromkeys(self._source.logs))]
+            root = self._scratch / record.id
+            if record.manifest.kind == "log":
+                return [self._plain_log(record, root)]
+            own = {files.tablet_id: files for files in find_tablets(root)}
+            self._archive.check_arguments(files.wal_dir for files in own.values())
+            wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
+            self._require_distinct_names(wanted, own)
+            blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
+            return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
+
+    def _later_tablets(self, record: Record) -> list[str]:
+        """Return the tablets that were created between the backup and the requested time, the newest first."""
+        at, passed_over = self._options.at, self._options.passed_over
+        ids = {*later_logs(self._source, record), *(passed_over.ends if passed_over else ()),
+               *(one for one, files in self._surviving.items() if files.log_dir and list_segments(files.log_dir))}
+        following = [one for one in self._source.records if one.number > record.number][:1]
+        self.warnings += [f"tablet {tablet_id} is left out: it is not archived, and is newer than backup {record.id}"
+                          for one in following for tablet_id in sorted(one.ends.keys() - ids - record.ends.keys())]
+        created = {one: (self._archive.has(one) and first_timestamp(self._archive.history(one))) or 0
+                   for one in sorted(ids - record.ends.keys())}
+        return sorted((one for one in created if at is None or created[one] < at), key=lambda one: -created[one])
+
+    def _names_of(self, tablet_id: str, files: TabletFiles | None) -> list[str]:
+        names = self._catalog.table_names(self._source, tablet_id)
+        if files is not None and files.superblock_path is not None:
+            with contextlib.suppress(CorruptionError):
+                names.append(read_superblock(files.superblock_path).table_name)
+        return names
+
+    def _select(self, tablets: dict[str, TabletFiles | None]) -> list[str]:
+        if self._options.tables is None:
+            return list(tablets)
+        names = {tablet_id: [tablet_id, *self._names_of(tablet_id, files)] for tablet_id, files in tablets.items()}
+        for table in self._options.tables:
+            if not any(table in known for known in names.values()):
+                raise NotFound(f"the directory had no table {table!r} at that time",
+                               advice="another time, or one of " + ", ".join(known[-1] for known in names.values()))
+        wanted = [tablet_id for tablet_id, known in names.items() if set(known) & set(self._options.tables)]
+        self.are_all = len(wanted) == len(tablets)
+        return wanted
+
+    def _require_distinct_names(self, wanted: list[str], own: dict[str, TabletFiles]) -> None:
+        names = {one: self._names_of(one, own.get(one) or self._surviving.get(one))[-1:] for one in wanted}
+        for newer, older in itertools.combinations(wanted, 2):
+            if newer not in own and names[newer] == names[older] != []:
+                raise InvalidArgument(f"tablet {newer} was created after the backup with the name {names[newer][0]!r}, "
+                                      f"which tablet {older} has too", advice="--table with the id of one of them")
+
+    def _plain_log(self, record: Record, root: Path) -> RebuildResult:
+        """A log gets its id with its first entry, so the backup may not have one."""
+        surviving, output = self._options.surviving, self._rebuilding.output
+        tablet_id = record.manifest.source_id or next(iter(later_logs(self._source, record)), None) \
+            or (surviving and tablet_id_in(surviving)) or ""
+        self._select({tablet_id: None})
+        self._archive.check_arguments([root])
+        if record.last_timestamp or self._archive.has(tablet_id):
+            return self._one(TabletFiles(tablet_id, root), None)
+        if output.is_in_place:
+            raise InvalidArgument("a log can be restored only in an empty or new directory", path=output.path)
+        is_later = (self._options.at or 0) > record.started
+        if self._options.passed_over or (is_later and not self._options.allow_short_log):
+            raise MissingOperations(f"the log was empty at {time_text(record.started)}, and is not archived",
+                                    advice="--allow-short-log restores it without entries")
+        for path in root.iterdir():
+            if path.name != MANIFEST:
+                sync_path(shutil.move(path, output.root))
+        return RebuildResult(output.path, None, None, 0, None, (f"restored in {output.path} as a log without entries",))
+
+    def _from_start(self, tablet_id: str) -> RebuildResult:
+        if not self._archive.has(tablet_id):
+            raise MissingOperations(f"tablet {tablet_id} is neither in an intact backup nor in the archive",
+                                    advice="--allow-short-log restores the others")
+        (directory := self._scratch / tablet_id).mkdir()
+        names = self._names_of(tablet_id, self._surviving.get(tablet_id))
+        self._rebuilding.default_name = names[0] if names else None
+        try:
+            return self._one(TabletFiles(tablet_id, directory), None)
+        except CorruptionError as error:
+            if self._record is not None:
+                error.advice = f"--table restores the others without tablet {tablet_id}, which is in no earlier backup"
+            raise
+
+    def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
+        tablet_id, options = files.tablet_id, self._options
+        if self._record and tablet_id in self._record.archived_logs and tablet_id not in self._catalog.histories \
+                and not (options.allow_short_log or self._archive.has(tablet_id)):
+            raise MissingSegment(f"all archived segments of log {tablet_id} are missing",
+                                 advice="restore them, or restore the backup alone with --allow-short-log")
+        continuation = self._archive.continuation(files) if self._archive.has(tablet_id) else None
+        if continuation is None:
+            self.warnings.append(f"the repository has no archived segments of log {tablet_id}, so any writes after the "
+                                 "backup are missing")
+        allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
+        self._rebuilding.options = ReplayOptions(
+            options.at, allow_short_log=allows_short,
+            progress=lambda done, total, _: options.progress(RebuildProgress("replaying", done, total)))
+        result = self._rebuilding.one(files, blocks, replace(self._rebuilding.options, continuation=continuation))
+        if options.passed_over and (end := options.passed_over.ends.get(tablet_id)) \
+                and (result.last_time or to_datetime(0)) < to_datetime(end.timestamp):      # archive/restoring.Z2
+            raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
+                                    f"operation, at {time_text(end.timestamp)}",
+                                    advice="--allow-short-log restores what is left")
+        return result
+
+    def _was_quiet(self, tablet_id: str, continuation: Continuation | None) -> bool:
+        """Return whether the log is known to have no further operation before the time (archive/restoring.Z3)."""
+        at, own = self._options.at, self._record.ends.get(tablet_id) if self._record else None
+        if at is None or (continuation is not None and continuation.problem is not None):
+            return False
+        last_index = own.last.index if own else 0
+        if continuation is not None:
+            route = continuation.route
+            last_index = max(last_index, route.branch.last_index)
+            has_survived = any(one.timeline.is_surviving for one in self._archive.history(tablet_id).branches)
+            if at <= (self._started if has_survived else route.end_timestamp):
+                return True
+        return any(at <= record.started and (end := record.ends.get(tablet_id)) and end.last.index <= last_index
+                   and end.timestamp < at and (continuation is not None or own is None or end[:2] == own[:2])
+                   for record in self._source.records)

@@ -1,0 +1,224 @@
+"""Restores a directory from a repository: picks the backup, unpacks it, and rebuilds it with the archived segments.
+
+Z1  The output has all tables of the backup and those that were created after it, or none.
+Z2  A backup that is corrupt gives way to an earlier one, but only if the archive then leads at least as far.
+Z3  A log that ends before the requested time is accepted if a later backup, a later footer or the log itself shows that
+    it was quiet.
+"""
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+
+from kudu_storage.archive import access
+from kudu_storage.archive.access import AnyPath, Key
+from kudu_storage.archive.catalog import Catalog, open_catalog
+from kudu_storage.archive.restored_logs import RestoredLogs, RestoreOptions
+from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.stored.claims import claimed
+from kudu_storage.archive.stored.packs import Packs
+from kudu_storage.archive.stored.records import RESTORED, Record, Restored, number_of
+from kudu_storage.common import arguments
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
+from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations
+from kudu_storage.fs.files.checked_json import encode_checked
+from kudu_storage.fs.files.identity import identity_of
+from kudu_storage.fs.files.layout import WALS
+from kudu_storage.fs.files.permissions import Permissions
+from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.replacement import replace_file
+from kudu_storage.fs.files.server_keys import not_encrypted
+from kudu_storage.replay.log_replay import ReplayOptions
+from kudu_storage.replay.output_directory import SourcePermissions, open_output
+from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.wal.archive.history.routes import Fit, route_of
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreReport:
+    """A directory that was restored and verified.
+
+    Attributes:
+        name, branch: What was restored.
+        backup_id: The backup that was used, or None if the archived segments were enough.
+        surviving: The directory whose newer segments were used too, or None.
+        results: One for each tablet, or one for a log.
+        warnings: What needs attention, such as a corrupt backup that was passed over.
+    """
+
+    name: str
+    branch: str
+    backup_id: str | None
+    surviving: str | None
+    results: tuple[RebuildResult, ...]
+    warnings: tuple[str, ...]
+
+
+def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | None = None,
+            tables: Iterable[str] | None = None, branch: str | None = None, surviving: AnyPath | bool = True,
+            take_over: bool = False, allow_short_log: bool = False, key: Key = None, old_keys: Sequence[bytes] = (),
+            progress: Callable[[RebuildProgress], None] | None = None) -> RestoreReport:
+    """Restore a log or the tables of a directory as of any time, and verify them.
+
+    The disk of `out` needs space for the backup and the later segments as well. A table that was dropped after the
+    backup comes back, because nothing records a drop. One that was created after it has the default configuration.
+
+    Args:
+        location: The repository.
+        name: The name of the backups. A table's name or a tablet id restores only that.
+        out: A directory that is empty or does not exist. Tables can also be added to one that has others.
+        at: A datetime with a time zone, or a hybrid time. Only earlier operations are included.
+        tables: The only tables to restore, by their names in any backup, or by tablet id.
+        branch: The branch to restore instead of the current one.
+        surviving: The directory that was backed up, for the segments that it has not archived. With True, it is used if
+            it is still at its path on this host. False uses the repository alone.
+        take_over: Record that `out` is the real service from its first backup or archived segment on. That is
+            implied if it gets the original's host and path.
+        allow_short_log: Accept a log that ends before `at` although nothing shows that it was quiet, an archive
+            whose end is missing, and less than a corrupt backup had.
+        key, old_keys, progress: As for `rebuild()`. The step "fetching" first counts the files of the backup.
+
+    Raises:
+        NotFound: The location, the name or a table is missing.
+        InvalidArgument: There is a fork, whose branches the error lists, or `out` holds other files.
+        CorruptionError: The rows or entries of that time cannot be determined. `out` is then unchanged.
+        MissingKey, WrongKey, NoSpace, DiskError: As for `rebuild()`.
+    """
+    target = Path(arguments.directory(out, "out must be a string or a path"))
+    timestamp = None if at is None else hybrid_time_of(at)
+    if not 0 <= (timestamp or 0) <= TIMESTAMP_MAX:
+        raise InvalidArgument("at is outside the range of hybrid time (1970 to 2112)")
+    names = None if tables is None else [arguments.text(table, "a table's name")
+                                         for table in arguments.items(tables, "tables", "a list of table names")]
+    if names == []:
+        raise InvalidArgument("the list of tables is empty", advice="None for all tables")
+    with access.opened(location, key, old_keys) as repository, open_catalog(repository) as catalog:
+        service = catalog.find(name)
+        source = service.pick(timestamp, branch)
+        if key is not None and service.records and not any(record.key for record in source.records or service.records):
+            raise not_encrypted(source.path)
+        if take_over and not service.records:
+            raise InvalidArgument(f"{name!r} has no backups whose name could be taken over")
+        report = restore_source(catalog, service, source, target, RestoreOptions(
+            timestamp, names or (None if name == service.name else [name]), None if branch == source.id else branch,
+            surviving_directory(source, surviving), allow_short_log, access.provider_for(key) if old_keys else None,
+            progress or (lambda _: None)))
+        if take_over:
+            service.choice_of(_identity(target)).write(repository, service.home, access.now())
+        return report
+
+
+def _identity(root: Path) -> str:
+    return identity_of(str(root / WALS if is_dir(root / WALS) else root))
+
+
+def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
+    """Return the directory that was named, or with True the source's own if it is still there."""
+    if not isinstance(given, bool):
+        return Path(arguments.directory(given, "surviving must be a string, a path or a bool"))
+    with contextlib.suppress(OSError):
+        if given and source.host == os.uname().nodename and _identity(Path(source.path)) == source.directory_id \
+                and os.listdir(source.path):
+            return Path(source.path)
+    return None
+
+
+def restore_source(catalog: Catalog, service: Service, source: Source, out: Path, options: RestoreOptions
+                   ) -> RestoreReport:
+    """Restore one branch. Raises as restore()."""
+    records, private = _candidates(service, source, options), Permissions(0, -1, 0, 0)
+    rebuilding = Rebuilding(out, ReplayOptions(), new_identity=True, new_keys=options.new_keys,
+                            progress=options.progress)
+    with contextlib.ExitStack() as stack:
+        output = rebuilding.output = stack.enter_context(
+            open_output(out, records[0].permissions if records else SourcePermissions(private, private)))
+        used, warnings = None, []
+        for record in records:
+            stack.enter_context(claimed(catalog.repository, service.home, secrets.token_hex(8), [record],
+                                        is_required=False))
+            try:
+                Packs(catalog.repository, service.home, access.key_of(record, output.scratch)).unpack(
+                    record.packs, output.scratch / record.id,
+                    lambda *counts: options.progress(RebuildProgress("fetching", *counts)))
+            except CorruptionError as error:
+                if record is records[-1]:
+                    raise
+                warnings.append(f"backup {record.id} was passed over: {error}")
+            else:
+                used = record
+                break
+        if used is not None and used is not records[0] and not options.allow_short_log:
+            options = replace(options, passed_over=records[0])      # Z2
+        logs = RestoredLogs(catalog, source, used, rebuilding, options)
+        try:
+            results = logs.rebuild()
+            if used is not None and logs.are_all and not output.is_in_place:
+                replace_file(str(output.root / RESTORED), verbatim=True, data=encode_checked(
+                    Restored(source.directory_id, used.manifest.source_id, access.now(), service.name)))
+        except BaseException:
+            rebuilding.undo()       # Z1
+            raise
+        output.publish()
+    return RestoreReport(service.name, source.id, used.id if used else None,
+                         str(options.surviving) if options.surviving else None, tuple(results),
+                         (*warnings, *logs.warnings))
+
+
+def _candidates(service: Service, source: Source, options: RestoreOptions) -> list[Record]:
+    """Return the backups that lead to the requested time, the best first."""
+    at, own = options.at, [record for record in source.records if _is_on_branch(source, record, options.timeline)]
+    borrowed = [record for record in service.records if record not in source.records and source.continues(record)]
+    records = [*borrowed, *own]
+    if service.records and not records:
+        raise MissingOperations(f"branch {source} of {service.name!r} has no backup",
+                                advice="back it up, or restore another one with --branch")
+    lost = [one for one in service.corrupt if records and number_of(one) > records[-1].number]
+    if lost and at is None and not options.allow_short_log:
+        raise CorruptionError(f"the record of the newest backup, {lost[-1]}, is corrupt", path=str(service.home),
+                              advice="--allow-short-log restores the backup before it with the archived segments")
+    if options.tables is not None:      # A dropped table is only in earlier backups.
+        for table in options.tables:
+            while records and not _may_have(source, records[-1], table) \
+                    and any(_may_have(source, record, table) for record in records):
+                records.pop()
+    if at is not None:
+        records = [record for before, record in zip([None, *records], records, strict=False)
+                   if record.last_timestamp < at and (record.started <= at or _only_grew(source, before, record, at))
+                   ] or records[:1]
+    return records[::-1]
+
+
+def _may_have(source: Source, record: Record, table: str) -> bool:
+    """Return False if a table is known to have been dropped before a backup, and no other was created since."""
+    ids = {tablet_id for one in source.records for tablet_id in one.ends
+           if table in (tablet_id, one.tables.get(tablet_id))}
+    return not ids or not ids.isdisjoint(record.ends) or any(
+        tablet_id not in (*record.ends, *record.other_logs) for tablet_id in source.logs)
+
+
+def _only_grew(source: Source, before: Record | None, record: Record, at: int) -> bool:
+    """Return whether a backup from after a time lacks nothing of that time, as after a drop or a truncation."""
+    return not any(cut.timestamp >= at for branch in source.branches for cut in branch.truncations) and all(
+        tablet_id in record.ends and record.ends[tablet_id].last.index >= end.last.index
+        for tablet_id, end in (before.ends.items() if before else ()) if tablet_id) and not (
+        before and source.logs.keys() & set(record.other_logs) - set(before.other_logs))
+
+
+def _is_on_branch(source: Source, record: Record, timeline: str | None) -> bool:
+    """Return False for the backup of a clone with the same directory, against which the user has decided."""
+    for tablet_id, history in source.logs.items():
+        if (end := record.ends.get(tablet_id)) is None:
+            continue
+        if named := [branch for branch in history.branches if branch.name == timeline]:
+            if route_of(named[0], end, None).fit != Fit.CONTINUES and history.routes(end):
+                return False
+        elif any(branch.timeline.choice for branch in history.branches) and history.routes(end):
+            with contextlib.suppress(InvalidArgument):
+                if (problem := history.route(end).problem) is not None and problem.kind == Contradiction.kind:
+                    return False
+    return True

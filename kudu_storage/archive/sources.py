@@ -1,0 +1,191 @@
+"""Decides which of the directories that have used one name is the service. Users know them as its branches.
+
+An archive's `History` relates the timelines of one log. A restored tablet has a new id, so this goes by directories.
+
+S1  Only a recorded fact ends a source: the user's choice, or a copy that has taken its place on the same host and path.
+    A directory that was created empty there is no copy, since the service may only have started without its disk.
+S2  A source that backs up or archives again after its end counts again.
+S3  Several sources that count are a fork. Nothing is then restored without a choice, and each keeps its own backups.
+"""
+from __future__ import annotations
+
+import copy
+import hashlib
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from kudu_storage.archive.stored.records import Choice, Record, Restored
+from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.errors import InvalidArgument, NotFound
+from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.wal.archive.history import Branch, History, Route
+from kudu_storage.wal.archive.history.routes import Fit
+
+
+@dataclass(eq=False)
+class Source:
+    """One directory, with its backups, oldest first, and its own branches of each log by tablet id."""
+
+    directory_id: str
+    host: str
+    path: str
+    records: list[Record] = field(default_factory=list)
+    logs: dict[str, History] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return f"{self.id} ({self.place!r}, in use until {time_text(self.last_used)})"
+
+    @property
+    def id(self) -> str:
+        return hashlib.sha256(self.directory_id.encode()).hexdigest()[:8]
+
+    @property
+    def place(self) -> str:
+        return f"{self.host}:{self.path}" if self.path else ""
+
+    @property
+    def restored(self) -> Restored | None:
+        return self.records[-1].restored if self.records else None
+
+    @property
+    def tablet_ids(self) -> set[str]:
+        return {*self.logs, *(tablet_id for record in self.records for tablet_id in record.ends)} - {""}
+
+    @property
+    def branches(self) -> list[Branch]:
+        return [branch for history in self.logs.values() for branch in history.branches]
+
+    def part_of(self, history: History, tablet_id: str) -> History:
+        """Return a log's history without other directories' branches.
+
+        A timeline has no owner if release 0.5.0 wrote it, or if that file is corrupt. It then counts for each directory
+        that may have written it.
+        """
+        has_log = tablet_id in self.tablet_ids
+        own = copy.copy(history)
+        own.branches = [branch for branch in history.branches if branch.timeline.is_surviving
+                        or branch.timeline.directory_id == self.directory_id
+                        or (has_log and not branch.timeline.directory_id and branch.end_timestamp > self.created)]
+        return own
+
+    def routes(self, record: Record) -> dict[str, Route]:
+        """Return the way from a backup to the end of each archived log. Raises InvalidArgument at a fork."""
+        return {tablet_id: self.logs[tablet_id].route(end) for tablet_id, end in record.ends.items()
+                if tablet_id in self.logs}
+
+    def continues(self, record: Record) -> bool:
+        """Return whether its archived logs continue all those of a backup, which may be another directory's."""
+        return all(tablet_id in self.logs and any(route.fit == Fit.CONTINUES for route in
+                                                  self.logs[tablet_id].routes(end))
+                   for tablet_id, end in record.ends.items())
+
+    # -- when it was used, in hybrid times -----------------------------------------------------------------------------
+    @property
+    def created(self) -> int:
+        """When it was restored, or 0 if it may be of any age."""
+        return 0 if self.restored is None else self.restored.timestamp
+
+    @property
+    def first_used(self) -> int:
+        return min([*(record.started for record in self.records[:1]),
+                    *(branch.timeline.owner.since if branch.timeline.owner else self.created
+                      for branch in self.branches)])
+
+    @cached_property
+    def last_archived(self) -> int:
+        return max((branch.end_timestamp for branch in self.branches), default=0)
+
+    @property
+    def last_used(self) -> int:
+        return max([self.last_archived, *(record.started for record in self.records[-1:])])
+
+    @property
+    def progress(self) -> dict[str, int]:
+        """The last segment of each timeline, and under "" the number of the last backup. It needs no clock."""
+        return {"": self.records[-1].number if self.records else 0, **{one.name: one.last for one in self.branches}}
+
+    def follows(self, other: Source) -> bool:
+        """Return whether the other was last used before this one was first."""
+        if self.records and other.records:
+            return other.records[-1].number < self.records[0].number and other.last_archived <= self.first_used
+        return other.last_used < self.first_used
+
+
+@dataclass(eq=False)
+class Service:
+    """All that a repository has under one name. `corrupt` has the ids of the records that cannot be read."""
+
+    name: str
+    home: Location
+    sources: list[Source]
+    choices: list[Choice] = field(default_factory=list)
+    corrupt: list[str] = field(default_factory=list)
+
+    @property
+    def records(self) -> list[Record]:
+        return sorted((record for source in self.sources for record in source.records), key=lambda one: one.number)
+
+    @cached_property
+    def current(self) -> list[Source]:
+        """The sources that count (S1, S2)."""
+        known = {source.directory_id for source in self.sources}
+        # A restore that takes over chooses its directory before that has stored anything.
+        others = next((choice.others for choice in reversed(self.choices) if choice.directory_id in known), {})
+        left = [source for source in self.sources if any(
+            last > others.get(source.directory_id, {}).get(name, -1) for name, last in source.progress.items())]
+        return [older for older in left if not any(self._replaces(newer, older) for newer in left)] or left
+
+    def _replaces(self, newer: Source, older: Source) -> bool:
+        is_restored = newer.restored is not None and newer.restored.name == self.name
+        return newer is not older and newer.place == older.place and newer.follows(older) \
+            and (not older.records or is_restored or bool(self._originals_of(newer)))
+
+    def _originals_of(self, source: Source) -> list[Source]:
+        """Return the sources of which one may be a copy."""
+        if source.restored is not None:
+            return [other for other in self.sources if other.directory_id == source.restored.directory_id]
+        return [other for other in self.sources
+                if other.first_used < source.first_used and other.tablet_ids & source.tablet_ids]
+
+    def _at(self, source: Source, timestamp: int) -> Source:
+        """Return the source that was in a source's place at a hybrid time."""
+        for _ in self.sources:
+            if timestamp > (source.created or source.first_used):
+                break
+            replaced = [older for older in self.sources if older.records and self._replaces(source, older)]
+            if not (before := replaced or self._originals_of(source)[:1]):
+                break
+            if source.restored is None and before[-1].last_used < timestamp:    # It was copied at an unknown time.
+                break
+            source = before[-1]
+        return source
+
+    def branch(self, name: str) -> Source | None:
+        """Return the source with this id, or with a timeline of this name."""
+        return next((source for source in self.sources
+                     if name == source.id or any(name == branch.name for branch in source.branches)), None)
+
+    def pick(self, at: int | None, branch: str | None) -> Source:
+        """Return the source to restore. Raises NotFound, or InvalidArgument at a fork (S3)."""
+        if branch is not None:
+            if (named := self.branch(branch)) is None:
+                raise NotFound(f"{self.name!r} has no branch {branch!r}",
+                               advice="one of " + ", ".join(map(str, self.sources)))
+            return named
+        found = self.current
+        if at is not None:
+            found = list(dict.fromkeys(self._at(source, at) for source in found))
+            if (first := min(found, key=lambda source: source.first_used)).last_used >= at:
+                found = [source for source in found if source is first or source.restored or source.first_used < at]
+        if len(found) > 1:
+            raise self.fork_error(found)
+        return found[0]
+
+    def fork_error(self, sources: list[Source]) -> InvalidArgument:
+        return InvalidArgument(f"{self.name!r} has forked into the branches {', '.join(map(str, sources))}",
+                               advice="`kudu-storage archive choose` with the real service's branch, or --branch for "
+                                      "one restore; give a copy that stays in use its own --name")
+
+    def choice_of(self, directory_id: str) -> Choice:
+        return Choice(directory_id, {source.directory_id: source.progress for source in self.sources
+                                     if source.directory_id != directory_id})

@@ -1,0 +1,1 @@
+"""The files that a repository has besides archived segments (docs/formats/repository.md)."""

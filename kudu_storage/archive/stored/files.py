@@ -1,0 +1,105 @@
+"""Names, reads, writes and deletes the files of a repository, in a directory or at a URL. Does blocking I/O."""
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import secrets
+import stat
+from pathlib import Path
+from typing import Final
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.common import arguments
+from kudu_storage.errors import DiskError, NotFound
+from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict, set_mode
+from kudu_storage.fs.files.presence import is_dir, is_file
+from kudu_storage.fs.files.replacement import replacing
+from kudu_storage.fs.object_stores.paths import Location, root_of
+
+BACKUPS: Final = "kudu-storage.backups"     # No release takes this for the name of a timeline.
+RECORDS, PACKS, CLAIMS, CHOICES, RETIRED = "records", "packs", "claims", "choices", "retired"
+
+
+class Repository:
+    """An archive's location. `address` may have credentials, so messages show `root`. Methods raise OSError."""
+
+    def __init__(self, location: str | os.PathLike[str]) -> None:
+        self.address = arguments.path(location, "the location of a repository")
+        root = root_of(self.address)
+        self.root = root.absolute() if isinstance(root, Path) else root
+        self._disk = Disk()
+
+    def require(self) -> None:
+        """Raise NotFound if the location is missing."""
+        if not is_dir(self.root):
+            raise self.empty_error()
+
+    def empty_error(self) -> NotFound:
+        return NotFound("there are no backups or archived segments here", path=str(self.root),
+                        advice="mount its disk, or check the location")
+
+    def home_of(self, name: str) -> Location:
+        """Return the directory of a name's backups. Any name gives a short one that each store accepts."""
+        digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()
+        return self.root / BACKUPS / f"{re.sub(r'[^A-Za-z0-9_]+', '_', name)[:40]}-{digest[:16]}"
+
+    def homes(self) -> list[Location]:
+        return [home for home in entries(self.root / BACKUPS) if re.fullmatch(r"\w+-[0-9a-f]{16}", home.name)]
+
+    def create_home(self, home: Location, model: Permissions) -> None:
+        """Create a name's directory, which keeps out the users who cannot read the source."""
+        if isinstance(home, Path):
+            if str(home.parent) in make_parents(home, model, self._disk):       # Other services may share the root.
+                set_mode(home.parent, stat.S_IMODE(home.parent.parent.stat().st_mode))
+            restrict(home, model)
+
+    def write(self, path: Location, data: bytes) -> None:
+        """Write a file durably. It gets the owner of its directory, and no more readers."""
+        if not isinstance(path, Path):
+            path.write_bytes(data)
+            return
+        model = Permissions.of(path.parent if is_dir(path.parent) else path.parent.parent)
+        for made in make_parents(path.parent, model, self._disk):
+            restrict(made, model)
+        temporary = str(path.with_name(f".{path.name}.{secrets.token_hex(4)}"))
+        with replacing(str(path), self._disk, temporary=temporary) as fd:
+            restrict(fd, model)
+            self._disk.write(fd, data, 0, str(path))
+        self.sync(path.parent)
+
+    def delete(self, path: Location) -> None:
+        """Delete a file, unless another process has done so."""
+        try:
+            path.unlink()
+        except OSError:
+            if is_there(path):
+                raise
+
+    def sync(self, directory: Location) -> None:
+        if isinstance(directory, Path) and is_dir(directory):
+            self._disk.sync_dir(str(directory))
+
+
+def entries(directory: Location, *, with_unfinished: bool = False) -> list[Location]:
+    """List a directory by name. One that does not exist is empty."""
+    with contextlib.suppress(FileNotFoundError):
+        found: list[Location] = [path for path in directory.iterdir() if with_unfinished or path.name[0] != "."]
+        return sorted(found, key=lambda path: path.name)
+    return []
+
+
+def is_there(path: Location) -> bool:
+    """Ask the store again, because a listed path remembers its listing."""
+    return is_file(path.parent / path.name)
+
+
+def read(path: Location) -> bytes | None:
+    """Return a file's content, or None if it is missing. An outage raises OSError."""
+    try:
+        return path.read_bytes()
+    except (FileNotFoundError, DiskError):
+        if is_there(path):
+            raise
+        return None

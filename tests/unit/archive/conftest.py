@@ -1,0 +1,16 @@
+from __future__ import annotations
+
+import pytest
+from support.models.backed_up_service import Service
+
+
+@pytest.fixture(autouse=True)
+def own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "tmp").mkdir()
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
+
+
+@pytest.fixture(params=["log", "tablet"])
+def service(request):
+    return Service(request.param)
