@@ -16,7 +16,7 @@ from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.wal.archive.continuation import Archive
 from kudu_storage.wal.archive.history import Branch, History
-from kudu_storage.wal.archive.origin import ORIGIN, Origin, parse_origin
+from kudu_storage.wal.archive.log_origin import ORIGIN, Origin, parse_origin
 
 
 class Catalog:

@@ -3,7 +3,7 @@
     ARCHIVE/<tablet id>/wal-000000001       a copy of a closed segment
     ARCHIVE/<tablet id>/keys/<digest>       an instance file with a wrapped server key, for an encrypted log
     ARCHIVE/<tablet id>/latest              the name and the writer of the last segment (latest.py)
-    ARCHIVE/<tablet id>/origin              the log's host, path and table (origin.py)
+    ARCHIVE/<tablet id>/origin              the log's host, path and table (log_origin.py)
     ARCHIVE/<tablet id>/expired             the name of the first segment that has not expired, if any has
     ARCHIVE/<tablet id>.2/                  the second timeline, with the same layout
 

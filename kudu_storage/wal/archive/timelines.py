@@ -27,7 +27,7 @@ from kudu_storage.fs.instance import Instance, instance_bytes
 from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
 from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
-from kudu_storage.wal.archive.origin import ORIGIN, Origin
+from kudu_storage.wal.archive.log_origin import ORIGIN, Origin
 from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
 from kudu_storage.wal.archive.verification import require_intact

@@ -17,7 +17,7 @@ from kudu_storage.cli.wal import wal
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD
 from kudu_storage.wal.archive import recorder
-from kudu_storage.wal.archive.origin import parse_origin
+from kudu_storage.wal.archive.log_origin import parse_origin
 from kudu_storage.wal.archive.stores import DirectoryStore
 
 ID = "ab" * 16
