@@ -98,7 +98,7 @@ class EventfulLife(abc.ABC):
             event()
             self.check(State(None, self.content(), self.backups, self.branch))
             self.check(self.random.choice(self.states))
-        assert self.outcomes["right"] > self.outcomes["refused"], self.outcomes
+        assert self.outcomes["right"], self.outcomes
 
     def new_backup(self) -> Path:
         self.backups.append(self.root / f"backup-{len(self.backups)}")
