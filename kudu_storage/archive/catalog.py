@@ -14,8 +14,8 @@ from kudu_storage.common import arguments
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.scratch import scratch_directory
-from kudu_storage.wal.archive.continuation import Archive
 from kudu_storage.wal.archive.history import Branch, History
+from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.archive.log_origin import ORIGIN, Origin, parse_origin
 
 

@@ -26,7 +26,7 @@ from kudu_storage.common.times import duration_text
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
 from kudu_storage.fs.files.layout import WALS, find_tablets
 from kudu_storage.fs.files.presence import is_dir
-from kudu_storage.wal.archive.continuation import tablet_id_in
+from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
 from kudu_storage.wal.archive.verification import verify_segment
 from kudu_storage.wal.find_operation import find_operation

@@ -23,8 +23,8 @@ from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
-from kudu_storage.wal.archive.continuation import Archive, Continuation, tablet_id_in
 from kudu_storage.wal.archive.history import History
+from kudu_storage.wal.archive.history.continuation import Archive, Continuation, tablet_id_in
 from kudu_storage.wal.backup.manifest import MANIFEST
 from kudu_storage.wal.reader import list_segments
 

@@ -25,7 +25,7 @@ from kudu_storage.replay.places import chosen_tablets, data_roots_in
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks import BlockManager
     from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress
-    from kudu_storage.wal.archive.continuation import Archive
+    from kudu_storage.wal.archive.history.continuation import Archive
 
 
 @click.command(cls=FlagCommand)
@@ -145,7 +145,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         if rows is not None:
             _one_table(tablets)
         if archive is not None:
-            from kudu_storage.wal.archive.continuation import Archive
+            from kudu_storage.wal.archive.history.continuation import Archive
 
             open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
             run.archive = stack.enter_context(open_archive(archive, branches=branches))

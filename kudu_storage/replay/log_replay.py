@@ -31,7 +31,7 @@ from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
-    from kudu_storage.wal.archive.continuation import Archive, Continuation
+    from kudu_storage.wal.archive.history.continuation import Archive, Continuation
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from kudu_storage.errors import KuduStorageError, MissingOperations
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.replay.log.schema_evidence import same_columns
 from kudu_storage.replay.recovered_rows import SettledRows
-from kudu_storage.wal.archive.continuation import Continuation
+from kudu_storage.wal.archive.history.continuation import Continuation
 from kudu_storage.wal.backup.later_writes import was_written
 from kudu_storage.wal.backup.manifest import recorded_end
 from kudu_storage.wal.reader import SegmentFile, open_segment

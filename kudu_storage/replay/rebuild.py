@@ -67,7 +67,7 @@ from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.reader import list_segments
 
 if TYPE_CHECKING:
-    from kudu_storage.wal.archive.continuation import Continuation
+    from kudu_storage.wal.archive.history.continuation import Continuation
 
 _NO_OP, _WRITE_OP = 1, 3
 _CACHE_BYTES: Final = 64 * MIB

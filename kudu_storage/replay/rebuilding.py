@@ -36,7 +36,7 @@ from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, rem
 from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
-from kudu_storage.wal.archive.continuation import Archive
+from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.reader import SegmentFile, list_segments
 from kudu_storage.wal.report import operations_text
 

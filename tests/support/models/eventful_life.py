@@ -26,7 +26,7 @@ from support.models.recovery_model import Life, rows_in
 from kudu_storage import Log, backup_directory, rebuild
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, InvalidArgument
-from kudu_storage.wal.archive.continuation import Archive
+from kudu_storage.wal.archive.history.continuation import Archive
 
 _EARLIER_RELEASE = """
 import json, sys

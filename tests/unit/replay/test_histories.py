@@ -20,7 +20,7 @@ from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.protos import pb
-from kudu_storage.wal.archive.continuation import Archive
+from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.backup.manifest import MANIFEST, recorded_end
 from kudu_storage.wal.reader import open_segment
 

@@ -1,4 +1,4 @@
-"""Opens an archive for reading, and continues a backup's log with it. The decisions are in history/."""
+"""Opens an archive for reading, and continues a backup's log with it."""
 from __future__ import annotations
 
 import contextlib
