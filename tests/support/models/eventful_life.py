@@ -1,7 +1,7 @@
-"""The life of a tablet or a log among operators, who look into backups, run drills, move it and forget options.
+"""The life of a tablet or a log among operators, who look into backups, run drills, expire and forget options.
 
-After each event, rebuilds are compared with the model. Without a branch they are right or refused. With the right one
-they must succeed, unless a writer that knows no archive has collected segments.
+After each event, rebuilds and restores are compared with the model. At a fork they are right or refused. Otherwise, and
+with the right branch, they must succeed, unless segments have expired or release 0.5.0 has truncated the log.
 """
 from __future__ import annotations
 
@@ -23,10 +23,9 @@ from typing import Any, NamedTuple
 from support.files.encryption import forget_keys
 from support.models.recovery_model import Life, rows_in
 
-from kudu_storage import Log, backup_directory, rebuild
+from kudu_storage import Log, archive, backup_directory, rebuild
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, InvalidArgument
-from kudu_storage.wal.archive.history.continuation import Archive
 
 _EARLIER_RELEASE = """
 import json, sys
@@ -69,7 +68,7 @@ class EventfulLife(abc.ABC):
         self.events: list[str] = []
         self.outcomes: Counter[str] = Counter()
         self.branch = ""
-        self.has_fork = False
+        self.has_fork = self.has_stored_backup = False
         self.lost_backups: set[Path] = set()    # those that the archive need not continue
 
     @abc.abstractmethod
@@ -90,9 +89,11 @@ class EventfulLife(abc.ABC):
         """Change the model, and return the job that makes another program do the same."""
 
     def live_through(self, count: int, more: Sequence[Callable[[], None]] = ()) -> None:
-        events = [self.serve, self.look_into_backup, self.drill, self.choose, self.move, self.forget_option, *more]
+        events = [self.serve, self.look_into_backup, self.drill, self.choose, self.move, self.forget_option,
+                  self.store_backup, self.expire, *more]
         self.serve()
         backup_directory(self.live, self.new_backup(), key=self.key)
+        self.store_backup()
         for event in self.random.sample([*more, *self.random.choices(events, k=count)], count + len(more)):
             self.events.append(event.__name__)
             event()
@@ -121,6 +122,15 @@ class EventfulLife(abc.ABC):
                 if self.random.random() < 0.5:
                     log.gc()
 
+    def store_backup(self) -> None:
+        archive.backup(self.live, self.archive, name="service", key=self.key)
+        self.has_stored_backup = True
+        self.serve(1)
+
+    def expire(self) -> None:
+        archive.expire(self.archive, keep=self.random.randint(1, 2), key=self.random.choice([self.key, None]))
+        self.lost_backups.update(self.backups)
+
     def look_into_backup(self) -> None:
         with self.open(self.random.choice(self.backups), archive=None) as backup:
             backup.flush()
@@ -142,11 +152,12 @@ class EventfulLife(abc.ABC):
                     log.append(b"drill").wait()
                 log.flush_archive()
                 log.gc()
+        if self.random.random() < 0.3:
+            archive.backup(path, self.archive, name="service", key=self.key)
         self.has_fork = True
 
     def choose(self) -> None:
-        with Archive(self.archive) as archive:
-            archive.history(self.branch.partition(".")[0]).choose(self.branch)
+        archive.choose(self.archive, self.branch, key=self.key)
         self.has_fork = False
 
     def move(self) -> None:
@@ -167,6 +178,7 @@ class EventfulLife(abc.ABC):
                "archive": self.random.choice([str(self.archive), None]), "collects": self.random.random() < 0.5,
                "key": self.key and self.key.hex()}
         if "kept" in job:
+            self.has_stored_backup = False
             self.lost_backups.update(self.backups)
         self.has_fork = True        # It continues any timeline that fits, and records no truncation.
         subprocess.run([sys.executable, "-c", _EARLIER_RELEASE, json.dumps({**job, "backup": str(self.new_backup())})],
@@ -175,6 +187,10 @@ class EventfulLife(abc.ABC):
 
     # -- checks --------------------------------------------------------------------------------------------------------
     def check(self, state: State) -> None:
+        is_certain = state.at is None and self.has_stored_backup and not self.has_fork
+        self.compare(lambda out: archive.restore(self.archive, "service", out, at=state.at, key=self.key,
+                                                 surviving=self.random.random() < 0.5),
+                     state, "the repository", () if is_certain else (CorruptionError, InvalidArgument))
         if not state.backups:
             return
         backup = self.random.choice(state.backups)
