@@ -175,8 +175,10 @@ class Service:
         found = self.current
         if at is not None:
             found = list(dict.fromkeys(self._at(source, at) for source in found))
-            if (first := min(found, key=lambda source: source.first_used)).last_used >= at:
-                found = [source for source in found if source is first or source.restored or source.first_used < at]
+            first = min(found, key=lambda source: source.first_used)
+            if first.last_used >= at:       # A later source may stand for a quiet one that it has replaced.
+                found = [source for source in found if source is first or source.restored or source.first_used < at
+                         or any(self._replaces(source, older) for older in self.sources if older is not first)]
         if len(found) > 1:
             raise self.fork_error(found)
         return found[0]

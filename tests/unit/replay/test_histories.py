@@ -15,6 +15,8 @@ from support.files.backups import flip_bit
 from support.files.encryption import KEY, forget_keys
 
 from kudu_storage import Log, Tablet, backup_directory, rebuild, schema_of
+from kudu_storage.archive import backup as store_backup
+from kudu_storage.archive import restore
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations, NotFound
@@ -235,6 +237,20 @@ def test_a_log_that_is_restored_into_its_own_directory_is_a_branch_too() -> None
         rebuilt()
     choose(f"{ID}.2")
     assert (rebuilt(), rebuilt(at=before_restoring, allow_short_log=True)) == ("ab", "aX")
+
+
+def test_a_restore_does_not_take_a_drill_for_a_quiet_log_that_has_moved_since() -> None:
+    with opened() as log:
+        add(log, "a")
+    store_backup("log", "archive")
+    with opened(shutil.copytree("log", "drill")) as drill:
+        add(drill, "X")
+        during_drill = now()
+        add(drill, "Y")
+    with opened(shutil.copytree(shutil.move("log", "old"), "log")) as log:
+        add(log, "b")
+    with pytest.raises(InvalidArgument, match="forked"):
+        restore("archive", "log", "new", at=during_drill)
 
 
 def test_a_log_that_has_moved_needs_no_choice_for_its_new_backups() -> None:
