@@ -14,7 +14,7 @@ from kudu_storage.archive.listing import BackupInfo, backup_info
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import RECORDS, Repository, entries, is_there, read
 from kudu_storage.archive.stored.packs import Packs
-from kudu_storage.archive.stored.records import RESTORED, Record, Restored, next_id, read_records
+from kudu_storage.archive.stored.records import Record, Restored, next_id, read_records
 from kudu_storage.common import arguments
 from kudu_storage.common.backup_results import BackupProgress, Progress
 from kudu_storage.embedded.backup.directory import back_up
@@ -31,6 +31,7 @@ from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.archive_record import RESET, read_record
 from kudu_storage.wal.backup.manifest import read_manifest
+from kudu_storage.wal.lineage import RESTORED, read_truncations
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +165,11 @@ def _describe(roots: ServerRoots, copy: Path, backup_id: str, name: str, started
 
 
 def _require_name(record: Record, earlier: Sequence[Record], repository: Repository) -> None:
-    """Refuse a directory that has nothing in common with those that have the name."""
+    """Refuse a directory that has nothing in common with those that have the name, or that was emptied."""
+    if any(one.directory_id == record.directory_id and one.manifest.source_id not in ("", record.manifest.source_id)
+           for one in earlier) and not any(cut.kept_index == 0 for cut in read_truncations(record.path)):
+        raise InvalidArgument(f"the directory no longer holds the data that is backed up as {record.name!r}",
+                              path=record.path, advice="restore that, or back up the new data with another --name")
     ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
     if earlier and not any(one.directory_id == record.directory_id or one.path == record.path
                            or one.manifest.source_id in ids for one in earlier):

@@ -132,7 +132,7 @@ class Catalog:
         names = ", ".join(repr(service.name) for service in found or self.services)
         if len(found) > 1:
             raise InvalidArgument(f"several directories have a table {name!r}", path=str(self.repository.root),
-                                  advice=f"one of the names {names}, and --table for a restore")
+                                  advice=f"one of the names {names}, and `archive restore --table`")
         if not found:
             hidden = f", but this user may not read {', '.join(self.unreadable)}" if self.unreadable else ""
             raise NotFound(f"the repository has nothing named {name!r}{hidden}", path=str(self.repository.root),

@@ -144,7 +144,7 @@ class RestoredLogs:
         for newer, older in itertools.combinations(wanted, 2):
             if newer not in own and names[newer] == names[older] != []:
                 raise InvalidArgument(f"tablet {newer} was created after the backup with the name {names[newer][0]!r}, "
-                                      f"which tablet {older} has too", advice="--table with the id of one of them")
+                                      f"which tablet {older} has too", advice="`archive restore --table` with an id")
 
     def _plain_log(self, record: Record, root: Path) -> RebuildResult:
         """A log gets its id with its first entry, so the backup may not have one."""
@@ -152,6 +152,8 @@ class RestoredLogs:
         tablet_id = record.manifest.source_id or next(iter(later_logs(self._source, record)), None) \
             or (surviving and tablet_id_in(surviving)) or ""
         self._select({tablet_id: None})
+        self.warnings += [f"the directory has since held another log, {other}, which is not restored"
+                          for other in later_logs(self._source, record) if other != tablet_id]
         self._archive.check_arguments([root])
         if record.last_timestamp or self._archive.has(tablet_id):
             return self._one(TabletFiles(tablet_id, root), None)
@@ -160,7 +162,7 @@ class RestoredLogs:
         is_later = (self._options.at or 0) > record.started
         if self._options.passed_over or (is_later and not self._options.allow_short_log):
             raise MissingOperations(f"the log was empty at {time_text(record.started)}, and is not archived",
-                                    advice="--allow-short-log restores it without entries")
+                                    advice="`archive restore --allow-short-log` restores it without entries")
         for path in root.iterdir():
             if path.name != MANIFEST:
                 sync_path(shutil.move(path, output.root))
@@ -169,7 +171,7 @@ class RestoredLogs:
     def _from_start(self, tablet_id: str) -> RebuildResult:
         if not self._archive.has(tablet_id):
             raise MissingOperations(f"tablet {tablet_id} is neither in an intact backup nor in the archive",
-                                    advice="--allow-short-log restores the others")
+                                    advice="`archive restore --allow-short-log` restores the others")
         (directory := self._scratch / tablet_id).mkdir()
         names = self._names_of(tablet_id, self._surviving.get(tablet_id))
         self._rebuilding.default_name = names[0] if names else None
@@ -177,7 +179,7 @@ class RestoredLogs:
             return self._one(TabletFiles(tablet_id, directory), None)
         except CorruptionError as error:
             if self._record is not None:
-                error.advice = f"--table restores the others without tablet {tablet_id}, which is in no earlier backup"
+                error.advice = f"`archive restore --table` for the others, as no earlier backup has tablet {tablet_id}"
             raise
 
     def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
@@ -185,7 +187,7 @@ class RestoredLogs:
         if self._record and tablet_id in self._record.archived_logs and tablet_id not in self._catalog.histories \
                 and not (options.allow_short_log or self._archive.has(tablet_id)):
             raise MissingSegment(f"all archived segments of log {tablet_id} are missing",
-                                 advice="restore them, or restore the backup alone with --allow-short-log")
+                                 advice="`archive restore --allow-short-log` restores the backup alone")
         continuation = self._archive.continuation(files) if self._archive.has(tablet_id) else None
         if continuation is None:
             self.warnings.append(f"the repository has no archived segments of log {tablet_id}, so any writes after the "
@@ -199,7 +201,7 @@ class RestoredLogs:
                 and (result.last_time or to_datetime(0)) < to_datetime(end.timestamp):      # archive/restoring.Z2
             raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
                                     f"operation, at {time_text(end.timestamp)}",
-                                    advice="--allow-short-log restores what is left")
+                                    advice="`archive restore --allow-short-log` restores what is left")
         return result
 
     def _was_quiet(self, tablet_id: str, continuation: Continuation | None) -> bool:

@@ -22,12 +22,11 @@ from kudu_storage.archive.restored_logs import RestoredLogs, RestoreOptions
 from kudu_storage.archive.sources import Service, Source
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import Packs
-from kudu_storage.archive.stored.records import RESTORED, Record, Restored, number_of
+from kudu_storage.archive.stored.records import Record, Restored, number_of
 from kudu_storage.common import arguments
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations
 from kudu_storage.fs.files.checked_json import encode_checked
-from kudu_storage.fs.files.identity import identity_of
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.presence import is_dir
@@ -36,7 +35,9 @@ from kudu_storage.fs.files.server_keys import not_encrypted
 from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.output_directory import SourcePermissions, open_output
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.routes import Fit, route_of
+from kudu_storage.wal.lineage import RESTORED, directory_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +115,7 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
 
 
 def _identity(root: Path) -> str:
-    return identity_of(str(root / WALS if is_dir(root / WALS) else root))
+    return directory_id(str(root / WALS / "any" if is_dir(root / WALS) else root))
 
 
 def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
@@ -122,9 +123,11 @@ def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
     if not isinstance(given, bool):
         return Path(arguments.directory(given, "surviving must be a string, a path or a bool"))
     with contextlib.suppress(OSError):
-        if given and source.host == os.uname().nodename and _identity(Path(source.path)) == source.directory_id \
-                and os.listdir(source.path):
-            return Path(source.path)
+        root = Path(source.path)
+        if given and source.host == os.uname().nodename and _identity(root) == source.directory_id:
+            found = set(os.listdir(root / WALS) if is_dir(root / WALS) else filter(None, [tablet_id_in(root)]))
+            if found & (source.tablet_ids or found):        # It may have been emptied.
+                return root
     return None
 
 
@@ -180,7 +183,7 @@ def _candidates(service: Service, source: Source, options: RestoreOptions) -> li
     lost = [one for one in service.corrupt if records and number_of(one) > records[-1].number]
     if lost and at is None and not options.allow_short_log:
         raise CorruptionError(f"the record of the newest backup, {lost[-1]}, is corrupt", path=str(service.home),
-                              advice="--allow-short-log restores the backup before it with the archived segments")
+                              advice="`archive restore --allow-short-log` continues the backup before it")
     if options.tables is not None:      # A dropped table is only in earlier backups.
         for table in options.tables:
             while records and not _may_have(source, records[-1], table) \

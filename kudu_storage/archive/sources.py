@@ -185,8 +185,8 @@ class Service:
 
     def fork_error(self, sources: list[Source]) -> InvalidArgument:
         return InvalidArgument(f"{self.name!r} has forked into the branches {', '.join(map(str, sources))}",
-                               advice="`kudu-storage archive choose` with the real service's branch, or --branch for "
-                                      "one restore; give a copy that stays in use its own --name")
+                               advice="`kudu-storage archive choose` with the real service's branch, or `archive "
+                                      "restore --branch`; a copy that stays in use needs `archive backup --name`")
 
     def choice_of(self, directory_id: str) -> Choice:
         return Choice(directory_id, {source.directory_id: source.progress for source in self.sources

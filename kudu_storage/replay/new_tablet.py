@@ -169,13 +169,13 @@ def _server_in(roots: ServerRoots, new: Superblock) -> str:
             continue
         if there.is_ready and there.table_name == new.table_name and there.table_id != new.table_id:
             raise InvalidArgument(f"the directory already holds a table named {new.table_name!r}",
-                                  path=str(roots.wal_root), advice="an empty directory, or another --table-name")
+                                  path=str(roots.wal_root), advice="an empty directory, or `replay --table-name`")
     return uuid
 
 
 def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None, has_columns: bool) -> Iterator[str]:
     if default_name is not None:
-        yield f"the table's name is unknown, so it is named {default_name}; --table-name sets another"
+        yield f"the table's name is unknown, so it is named {default_name}; --table-name sets another in `replay`"
     if found.superblock is None:
         yield ("the partition is unknown, so the tablet covers all keys; if the table had other tablets, it lacks "
                "their rows")
@@ -183,7 +183,7 @@ def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None, h
             yield "the table's configuration is unknown, so it has the default history retention"
         if found.rows.report.pending and not found.rows.report.pending_applied:
             yield ("whether the pending operations were committed is unknown, so the tablet lacks them; "
-                   "--include-pending adds them")
+                   "--include-pending adds them in `replay`")
     elif cut_at is not None:
         yield "the rows come from the history of the flushed stores, so the tablet has no earlier snapshots"
     if not has_columns:

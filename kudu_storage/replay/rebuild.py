@@ -182,8 +182,8 @@ def check_against_log(files: TabletFiles, expected: RowDigest, options: ReplayOp
     if all(p.kind == "flushed_rowsets" for p in alone.report.problems) and (found := digest_of(alone)) != expected:
         raise Contradiction(f"the flushed stores and the log give {expected}, but the log alone gives {found}",
                             path=str(files.wal_dir),
-                            advice="--log-only, since the log goes back to operation 1; if the tablet is in use, a "
-                                   "backup of it")
+                            advice="--log-only, since the log goes back to operation 1; if the tablet is in use, "
+                                   "`replay` on a backup of it")
 
 
 def starts_at_first_operation(files: TabletFiles, continuation: Continuation | None) -> bool:

@@ -164,7 +164,7 @@ def settled_rows(files: TabletFiles, result: Replay, read: ReadReplica | None) -
         raise MissingOperations("the log does not go back to operation 1: "
                                 + (f"it starts at index {starts_at}" if starts_at else "it has no operations"),
                                 path=str(files.wal_dir), advice="add the earlier segments or the data directories, or "
-                                                                "export the rows that can be read with --out")
+                                                                "export the rows that can be read with `replay --out`")
     assert result.tablet is not None        # Otherwise the report has a problem.
     rows = _recovered(read, report, result.tablet.layout)
     newest = max(read.replayer.tally.last_timestamp, newest_flushed(rows.rowsets))

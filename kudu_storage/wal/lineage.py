@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import zlib
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +22,7 @@ from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.segment_rewrite import TEMPORARY_PREFIX
 
 TRUNCATIONS_NAME: Final = ".kudu-storage.truncations"
+RESTORED: Final = ".kudu-storage.restored"      # written once, into the root that `archive restore` makes
 _TRUNCATIONS_MAX: Final = 512
 
 
@@ -50,10 +52,16 @@ def truncations_of(stored: Any) -> tuple[Truncation, ...]:
 def directory_id(log_directory: str) -> str:
     """Return the identity of a log's directory. Raises OSError.
 
-    For a tablet it is that of `wals`, because a starting Kudu server and a tablet copy replace the log's own.
+    For a tablet it is that of `wals`, because a starting Kudu server and a tablet copy replace the log's own. A restore
+    makes a new directory even where it fills the old one, as on a mount point.
     """
     parent = os.path.dirname(os.path.abspath(log_directory))
-    return identity_of(parent if os.path.basename(parent) == WALS else log_directory)
+    is_tablet = os.path.basename(parent) == WALS
+    identity = identity_of(parent if is_tablet else log_directory)
+    with contextlib.suppress(FileNotFoundError):
+        restored = Path(os.path.dirname(parent) if is_tablet else log_directory, RESTORED).read_bytes()
+        return f"{identity}-{zlib.crc32(restored):08x}"
+    return identity
 
 
 def read_truncations(log_directory: str) -> tuple[Truncation, ...]:

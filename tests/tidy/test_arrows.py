@@ -30,6 +30,7 @@ ARROWS = {
         "scrub": "_native background fs wal tablet replay",
         "local_replica": "_native background fs wal tablet replay",
         "embedded": "_native background table query changes fs wal tablet scrub replay local_replica",
+        "archive": "_native fs wal replay embedded",
         "directories": "_native table query fs wal tablet embedded",
         "rpc": "_native background",
         "keys": "_native fs wal rpc",
@@ -37,7 +38,7 @@ ARROWS = {
         "admin": "_native background table rpc client",
         "backup": "_native background table fs changes client admin",
         "cli": "_native background table query row_files fs wal tablet replay local_replica embedded directories "
-               "changes rpc keys client admin backup",
+               "archive changes rpc keys client admin backup",
     },
     "consensus": {
         "raft": "",

@@ -20,7 +20,6 @@ from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.wal.backup.manifest import LogEnd, Manifest, parse_manifest
 
-RESTORED: Final = ".kudu-storage.restored"      # in a restored directory
 _VERSION: Final = 1
 _ID: Final = re.compile(r"[0-9]{6,18}-\w+-[0-9a-f]{8}")
 

@@ -128,6 +128,27 @@ def test_the_same_cron_line_works_after_each_restore(service):
 
 
 @slow
+def test_a_mount_point_that_was_emptied_is_restored_in_place(service):
+    def empty():
+        for path in Path("shop").iterdir():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+    service.days(1)
+    before = moment()
+    service.days(2)
+    empty()
+    if service.kind == "log":
+        service.write(9, archive=None)
+        with pytest.raises(InvalidArgument, match="no longer holds"):
+            service.back_up()
+        empty()
+    os.mkdir("shop/lost+found")
+    assert service.restored("shop", at=before, surviving=True) == [1]
+    service.days(3)
+    assert states() == ["ended", "current"] and service.restored(surviving=True) == [1, 3] and not service.problems()
+
+
+@slow
 def test_writes_between_a_restore_and_its_first_backup_are_not_passed_over(service):
     service.days(1)
     service.lose()
@@ -335,7 +356,10 @@ def test_an_archive_without_backups_or_owners_is_listed_restored_and_adopted(ser
 @slow
 def test_an_encrypted_repository_needs_keys_only_to_restore(service):
     old, new = replace(service, key=KEY), replace(service, key=KEY[::-1])
-    old.days(1, 2, 123456789)
+    old.days(1)
+    old.lose()
+    old.restored("shop")
+    old.days(2, 123456789)
     assert not [path for path in service.files() if re.search(b"123456789|kudulogf", path.read_bytes())]
     for name, key in (("old.key", old.key), ("new.key", new.key)):
         Path(name).write_text(key.hex())

@@ -6,6 +6,7 @@ import os
 import shutil
 import stat
 import struct
+import sys
 from pathlib import Path
 
 import pytest
@@ -129,3 +130,20 @@ def test_what_root_makes_for_a_service_belongs_to_it(kind: str) -> None:
     if kind == "tablet":
         rebuild("source", "made/prepared", table_name="second")
     assert not [path for path in Path("made").rglob("*") if (path.stat().st_uid, path.stat().st_gid) != (SERVICE,) * 2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["tablet"], indirect=True)
+def test_a_killed_rebuild_beside_other_tables_leaves_nothing_after_the_next(kind: str, monkeypatch: pytest.MonkeyPatch
+                                                                            ) -> None:
+    def killed(*_: object, **__: object) -> None:
+        shutil.copytree("out", "killed")
+        raise KeyboardInterrupt
+
+    rebuild("source", "out")
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(sys.modules["kudu_storage.replay.rebuild"], "write_superblock", killed)
+        rebuild("source", "out", table_name="second")
+    assert len(os.listdir("killed/wals")) == 2
+    rebuild("source", "killed", table_name="second")
+    assert sorted(os.listdir("killed/wals")) == sorted(os.listdir("killed/tablet-meta"))

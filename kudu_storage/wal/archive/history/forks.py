@@ -104,7 +104,7 @@ class History:
         for newer in self.branches[self.branches.index(chosen) + 1:]:
             if newer.truncation_of(chosen) or (newer.has_directory_of(chosen) and newer.contains(chosen)):
                 raise InvalidArgument(f"the log of branch {chosen.name} has gone on in branch {newer.name}",
-                                      path=self._path, advice="choose that one, or rebuild this one with --branch")
+                                      path=self._path, advice="choose that one, or use `replay --branch`")
         others = [branch for branch in self.branches if branch is not chosen and not self._leads_to(branch, chosen)]
         serial = max((one.timeline.choice.serial for one in self.branches if one.timeline.choice), default=0) + 1
         choice = Choice(serial, {branch.name: branch.last for branch in others})
@@ -174,7 +174,7 @@ class History:
                     and (route.fit == Fit.CONTINUES or (route.is_of_source and not best.is_of_source)):
                 return replace(best, is_cut=False, problem=Problem(
                     Contradiction.kind, None, None, f"the backup belongs to the abandoned branch {other}, and the log "
-                    f"has gone on in {best.branch}", f"another backup, or --branch {other.name}"))
+                    f"has gone on in {best.branch}", f"another backup, or --branch {other.name} of `replay`"))
         return self._checked_end(best, routes, until)
 
     def _checked_end(self, route: Route, routes: list[Route], until: int | None) -> Route:
@@ -198,7 +198,7 @@ class History:
             f"{what}: {', '.join(str(route.branch) for route in routes)}"
             f"{'; some of their segments need a key that was not given' if self.lacks_key else ''}", path=self._path,
             advice=f"--branch or the argument branch with {' or '.join(route.branch.name for route in routes)}; "
-                   "`kudu-storage archive choose` records the choice for all later rebuilds")
+                   "`kudu-storage archive choose` records the choice for each later `replay` and `archive restore`")
 
 
 def _is_beyond(newer: Branch, older: Branch) -> bool:

@@ -12,7 +12,7 @@ from kudu_storage.wal.backup.manifest import LogEnd
 from kudu_storage.wal.lineage import Truncation
 from kudu_storage.wal.report import Problem
 
-OR_SHORT_LOG: Final = ", or rebuild what comes before with --allow-short-log"
+OR_SHORT_LOG: Final = ", or rebuild what comes before with --allow-short-log of `replay` or `archive restore`"
 OTHER_HISTORY: Final = "the archive that was written after this backup, or the backup that belongs to this archive"
 
 
