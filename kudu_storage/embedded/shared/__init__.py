@@ -1,1 +1,1 @@
-"""Logs and tablets that several processes open with `shared=True`: one process owns the files and serves the others."""
+"""Tablets that several processes open with `shared=True`: one process owns the files and serves the others."""

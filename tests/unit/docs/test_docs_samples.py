@@ -99,7 +99,8 @@ def test_samples_run_in_order_and_print_what_the_page_says(page: str, tmp_path: 
 
 
 def test_the_quick_starts_embedded_samples_run_in_the_directory_of_the_readmes(tmp_path: Path) -> None:
-    check_page(tmp_path, "README.md")
+    for _ in range(2):      # People run a first sample again.
+        check_page(tmp_path, "README.md")
     check_page(tmp_path, "docs/quickstart.md", "--embedded")
     assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["cities", "events", "people", "rebuilt",
                                                                            "segments", "wal"]
