@@ -24,6 +24,7 @@ NUMBERS = itertools.count()
 WRITES = {
     "row": lambda table, n, **options: table.upsert({"id": 1, "n": n}, **options),
     "frame": lambda table, n, **options: table.upsert_arrow(pyarrow.table({"id": [1], "n": [n]}), **options),
+    "list": lambda table, n, **options: table.upsert_many([{"id": 1, "n": n}], **options),
     "predicate": lambda table, n, **options: table.update_where(table["id"] == 1, {"n": n}, **options),
 }
 

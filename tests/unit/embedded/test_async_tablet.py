@@ -228,9 +228,12 @@ def test_an_open_right_after_a_cancelled_one_works(tmp_path, kind, has_opened):
         disk = RecordingDisk()
         if not has_opened:
             disk.hold("sync_dir")
-        cancelled = asyncio.ensure_future(opening(disk=disk))
-        await asyncio.sleep(0)
-        await asyncio.sleep(0)
+        may_run, run = threading.Event(), blocking._call        # On newer Pythons, the task could end in one step.
+        with mock.patch.object(blocking, "_call", lambda *arguments: may_run.wait(WAIT_S) and run(*arguments)):
+            cancelled = asyncio.ensure_future(opening(disk=disk))
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        may_run.set()
         time.sleep(1)       # Its thread gets as far as it can.
         assert cancelled.cancel()
         asyncio.get_running_loop().call_later(1, disk.release)
