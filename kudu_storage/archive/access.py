@@ -39,7 +39,7 @@ def age_seconds(age: Age | None, what: str) -> float | None:
 
 
 def provider_for(key: Key) -> KeyProvider | None:
-    return cast("KeyProvider", key) if hasattr(key, "unwrap") else provider_of(cast("bytes | None", key))
+    return cast("KeyProvider", key) if hasattr(key, "unwrap") else provider_of(key)
 
 
 @contextlib.contextmanager

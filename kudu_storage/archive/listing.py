@@ -145,7 +145,7 @@ def log_info(catalog: Catalog, service: Service, source: Source, tablet_id: str)
             if route.problem is not None:
                 problems.append(route.problem.detail)
             last = max(last, route.end_timestamp) if route.problem is None else _last_operation(route)
-        spans.append((min((first or last) + from_micros(1), last), last))
+        spans.append((min(max(first or last, source.created) + from_micros(1), last), last))
     return LogInfo(tablet_id, (catalog.table_names(source, tablet_id) or [""])[-1] or None,
                    sum(len(run) for one in (history.branches if history else ()) for run in one.timeline.runs),
                    _merged(spans), tuple(dict.fromkeys(problems)))

@@ -176,11 +176,15 @@ class RestoredLogs:
         names = self._names_of(tablet_id, self._surviving.get(tablet_id))
         self._rebuilding.default_name = names[0] if names else None
         try:
-            return self._one(TabletFiles(tablet_id, directory), None)
+            result = self._one(TabletFiles(tablet_id, directory), None)
         except CorruptionError as error:
             if self._record is not None:
                 error.advice = f"`archive restore --table` for the others, as no earlier backup has tablet {tablet_id}"
             raise
+        if result.table_name is not None:
+            self.warnings.append(f"table {result.table_name!r} is in no earlier backup, so it may lack its "
+                                 f"{'' if names else 'name and its '}configuration")
+        return result
 
     def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
         tablet_id, options = files.tablet_id, self._options

@@ -163,8 +163,10 @@ def restore_source(catalog: Catalog, service: Service, source: Source, out: Path
             if used is not None and logs.are_all and not output.is_in_place:
                 replace_file(str(output.root / RESTORED), verbatim=True, data=encode_checked(
                     Restored(source.directory_id, used.manifest.source_id, access.now(), service.name)))
-        except BaseException:
+        except BaseException as error:
             rebuilding.undo()       # Z1
+            if isinstance(error, CorruptionError) and (error.path or "").startswith(str(output.scratch)):
+                error.path = os.path.relpath(str(error.path), output.scratch)       # It begins with the backup's id.
             raise
         output.publish()
     return RestoreReport(service.name, source.id, used.id if used else None,

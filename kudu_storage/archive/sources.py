@@ -16,7 +16,7 @@ from functools import cached_property
 
 from kudu_storage.archive.stored.records import Choice, Record, Restored
 from kudu_storage.common.hybrid_time import time_text
-from kudu_storage.errors import InvalidArgument, NotFound
+from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.wal.archive.history import Branch, History, Route
 from kudu_storage.wal.archive.history.routes import Fit
@@ -166,7 +166,7 @@ class Service:
                      if name == source.id or any(name == branch.name for branch in source.branches)), None)
 
     def pick(self, at: int | None, branch: str | None) -> Source:
-        """Return the source to restore. Raises NotFound, or InvalidArgument at a fork (S3)."""
+        """Return the source to restore. Raises NotFound, MissingOperations, or InvalidArgument at a fork (S3)."""
         if branch is not None:
             if (named := self.branch(branch)) is None:
                 raise NotFound(f"{self.name!r} has no branch {branch!r}",
@@ -181,6 +181,10 @@ class Service:
                          or any(self._replaces(source, older) for older in self.sources if older is not first)]
         if len(found) > 1:
             raise self.fork_error(found)
+        if at is not None and at < found[0].created:
+            raise MissingOperations(f"{self.name!r} was restored at {time_text(found[0].created)}, and what it had "
+                                    "before then has expired or has another name",
+                                    advice=f"a later time, or --branch {found[0].id} for the restored copy's own past")
         return found[0]
 
     def fork_error(self, sources: list[Source]) -> InvalidArgument:

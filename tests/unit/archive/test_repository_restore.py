@@ -125,6 +125,8 @@ def test_the_same_cron_line_works_after_each_restore(service):
         assert not archive.expire("safe", keep=1)[0].problems and not service.problems(max_age="1h")
         assert [branch.state for branch in archive.list_backups("safe")] == ["current"]
     assert service.restored() == [1, 4, 5, 6]
+    with pytest.raises(MissingOperations, match="has expired"):
+        service.restored(at=mistaken)
 
 
 @slow
