@@ -27,7 +27,8 @@ def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:
     keys = {column.name for column in schema.key_columns if not column.auto_incrementing}
     if keys <= named.keys() <= set(schema.names):
         return named
-    check_positions(record, schema, schema.names)
+    if list(named) != schema.names[1:len(record)]:      # Otherwise the index, which has no name, is the first column.
+        check_positions(record, schema, schema.names)
     nullable = {position for position, column in enumerate(schema) if column.nullable}
     return [None if position in nullable and is_nan(value) else value for position, value in enumerate(record)]
 
