@@ -152,11 +152,13 @@ class Service:
         for _ in self.sources:
             if timestamp > (source.created or source.first_used):
                 break
-            replaced = [older for older in self.sources if older.records and self._replaces(source, older)]
+            replaced = sorted((older for older in self.sources if self._replaces(source, older)
+                               and (older.records or self._originals_of(older))), key=lambda older: older.first_used)
             if not (before := replaced or self._originals_of(source)[:1]):
                 break
-            if source.restored is None and before[-1].last_used < timestamp:    # It was copied at an unknown time.
-                break
+            truncated = (cut.timestamp for branch in before[-1].branches for cut in branch.truncations)
+            if source.restored is None and max([before[-1].last_used, *truncated]) < timestamp:
+                break       # It was copied at an unknown time.
             source = before[-1]
         return source
 
