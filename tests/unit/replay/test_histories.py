@@ -113,6 +113,20 @@ def test_a_truncation_removes_entries_of_the_backup_and_moves_its_consumers(is_a
         assert log.consumers()["mail"].position == 2
 
 
+def test_a_later_backup_refuses_only_the_times_at_which_the_log_had_truncated_entries() -> None:
+    with opened() as log:
+        add(log, "a")
+        before = now()
+        add(log, "X")
+        between = now()
+        log.truncate_after(1)
+        add(log, "b")
+        log.backup("backup")
+    assert rebuilt(at=before) == "a"
+    with pytest.raises(Contradiction, match="before the truncation"):
+        rebuilt(at=between)
+
+
 def test_a_log_does_not_return_to_a_timeline_that_it_has_truncated() -> None:
     with opened() as log:
         log.backup("backup")

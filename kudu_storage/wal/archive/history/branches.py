@@ -179,6 +179,17 @@ class Branch:
             return None
         return next((cut for cut in self.truncations if cut.has_removed(end.writer_id, older.last_index)), None)
 
+    def with_removed(self, cut: Truncation, until: int) -> Branch | None:
+        """Return an older branch that has an operation from before a hybrid time which a truncation has removed."""
+        for older in self._older:
+            outline = older.timeline.outline(cut.sequence) if older.timeline.has(cut.sequence) else None
+            if outline is not None and cut.has_removed(outline.writer_id, outline.last_index):
+                with contextlib.suppress(*SPOILT):
+                    first = find_operation([older.timeline.path_of(cut.sequence)], cut.kept_index + 1)
+                    if first is not None and first[1] < until:
+                        return older
+        return None
+
     @property
     def begins_without_writer(self) -> bool:
         return (outline := self.outline(self.first)) is not None and outline.writer is None

@@ -135,8 +135,8 @@ class History:
         if branch is not None:
             return route_of(self.branch(branch), start, until)
         if until is not None and until <= start.timestamp:      # The archive can add only COMMITs.
-            return min((route_of(one, start, until) for one in self.branches),
-                       key=lambda route: (route.fit == Fit.DIVERGES, route.fit, not route.is_of_source))
+            return _before_backup(min((route_of(one, start, until) for one in self.branches), key=lambda route: (
+                route.fit == Fit.DIVERGES, route.fit, not route.is_of_source)), until)
         routes = [route_of(one, start, until) for one in self._standing(until)]
         fitting = [route for route in routes if route.fit == Fit.CONTINUES]
         if not fitting:
@@ -199,6 +199,17 @@ class History:
             f"{'; some of their segments need a key that was not given' if self.lacks_key else ''}", path=self._path,
             advice=f"--branch or the argument branch with {' or '.join(route.branch.name for route in routes)}; "
                    "`kudu-storage archive choose` records the choice for each later `replay` and `archive restore`")
+
+
+def _before_backup(route: Route, until: int) -> Route:
+    """Give a route a problem if the archive shows that the log had entries at that time which the backup lacks."""
+    for cut in route.branch.truncations:
+        if until <= cut.timestamp <= route.start.timestamp and (older := route.branch.with_removed(cut, until)):
+            return replace(route, is_cut=False, problem=Problem(
+                Contradiction.kind, None, None, f"the log was truncated after entry {cut.kept_index} between the "
+                f"requested time and the backup, and the removed entries are only in {older}",
+                "a backup from before the truncation"))
+    return route
 
 
 def _is_beyond(newer: Branch, older: Branch) -> bool:

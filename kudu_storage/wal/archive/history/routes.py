@@ -131,7 +131,10 @@ def _ends_earlier(branch: Branch, start: LogEnd) -> bool:
 def _rewritten(branch: Branch, start: LogEnd, until: int | None) -> Route | None:
     """branches.H2."""
     route, overlap = Route(branch, start, Fit.CONTINUES), branch.find(start.last.index)
-    if overlap is None or overlap.id != start.last or overlap.timestamp > start.timestamp:
+    # The backup's timestamp may be that of an earlier COMMIT_WAIT write. In a copy, it more likely is another write's.
+    is_copy = "" != start.directory_id != branch.timeline.directory_id != ""
+    if overlap is None or overlap.id != start.last or overlap.timestamp > start.timestamp \
+            or (is_copy and overlap.timestamp < start.timestamp):
         if branch.rewrites is None:
             return None
         route, overlap = replace(route_of(branch.rewrites[0], start, until), branch=branch), branch.rewrites[1]
