@@ -26,11 +26,9 @@ ADAPTED = [
     ("tests/unit/embedded/test_tablet.py", '"name": b"x"}', '"name": 5}'),
     ("tests/unit/common/test_schema_builder.py", 'kudu.string, default=b"x"', "kudu.string, default=5"),
     ("tests/unit/embedded/test_frames.py", ' ("at", datetime.datetime(2020, 1, 1), "no time zone"),', ""),
-    # This one has a frame store cells on which reads then failed. Only a scan's columns, so marked, still store them.
-    ("tests/local/test_backup.py", "datetime.date(1582, 10, 14)]}))",
-     "datetime.date(1582, 10, 14)]}, pyarrow.schema([('id', 'int64'), ('day', 'date32'), "
-     "pyarrow.field('v', 'binary', metadata={'kudu.type': 'STRING'}), "
-     "pyarrow.field('t', 'timestamp[us]', metadata={'kudu.type': 'UNIXTIME_MICROS'})])))"),
+    # This one has a frame store a day on which all reads of its row failed. Only a column that a scan has marked may.
+    ("tests/unit/query/test_same_conversions.py", '.cast("date32")}))',
+     '.cast("date32")}, pyarrow.schema([pyarrow.field("day", "date32", metadata={"kudu.type": "DATE"})])))'),
     # These two have a race instead: on newer Pythons, a call can have ended before it is cancelled.
     ("tests/unit/embedded/test_async_tablet.py",
      "cancelled.cancel()\n        assert [key async",
