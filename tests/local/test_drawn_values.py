@@ -204,7 +204,7 @@ async def opened(stack, request, place, is_async, schema, directory):
         stack.enter_context(Tablet.open(directory, **options))
     table = await stack.enter_async_context(AsyncTablet.open(directory, **options)) if is_async \
         else stack.enter_context(Tablet.open(directory, **options))
-    return table, table.sql
+    return table, (table.blocking if is_async else table).sql
 
 
 # At the usual effort, each type meets two of the six tables.
