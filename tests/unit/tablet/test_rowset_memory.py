@@ -71,9 +71,12 @@ def test_blocks_of_codewords_share_the_charge_for_their_dictionary(tmp_path):
 @pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 @pytest.mark.parametrize("use", [scan, get, get_many, insert_duplicates])
 def test_using_all_rowsets_leaves_no_more_than_the_cache_holds(directory, use):
-    for cache_bytes in 0, CACHE_BYTES:      # The first round also fills the process's pools of buffers.
+    def kept_bytes(cache_bytes):
         with Tablet.open(directory, durability="os", maintenance="manual", block_cache_size=cache_bytes) as tablet:
             before = allocated_bytes()
             use(tablet)
-            kept_bytes = allocated_bytes() - before
-    assert kept_bytes <= CACHE_BYTES + ROWSET_COUNT * ROWSET_BYTES_MAX
+            return allocated_bytes() - before
+
+    kept_bytes(0)       # This fills the process's pools of buffers.
+    # A tablet keeps the same each time that it is opened. Python's table of interned strings may double in one round.
+    assert min(kept_bytes(CACHE_BYTES), kept_bytes(CACHE_BYTES)) <= CACHE_BYTES + ROWSET_COUNT * ROWSET_BYTES_MAX
