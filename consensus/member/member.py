@@ -97,6 +97,10 @@ class Member(MemberBase):
         self.machine.commit(self.raft.state.commit_index)
         self.driver.start()
 
+    @property
+    def has_ended(self) -> bool:
+        return self._ended_by is not None
+
     def end(self, why: str) -> None:
         """Stop the member, and fail all waiting callers (G1)."""
         self._ended_by = why

@@ -14,7 +14,8 @@ from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_scan import LogScan
 
 
-def recovered_from(metadata: MetadataFile, applied: OpId, scan: LogScan, log: Log, names: Names) -> Recovered:
+def recovered_from(metadata: MetadataFile, applied: OpId, scan: LogScan, log: Log, names: Names,
+                   lost: OpId = MINIMUM_OPID) -> Recovered:
     """`applied` is the last operation that the state machine has stored, or MINIMUM_OPID. Raises CorruptionError."""
     last = log.last
     base = _base(scan, applied, log.path)
@@ -27,7 +28,7 @@ def recovered_from(metadata: MetadataFile, applied: OpId, scan: LogScan, log: Lo
     spans = tuple((term, max(first, base.index + 1)) for (term, first), end in zip(scan.spans, ends, strict=False)
                   if end > base.index)
     configs: list[Any] = [record_config(record, index, names) for index, record in scan.configs if index > base.index]
-    reached = former_end(log.path) if len(metadata.config.voters) > 1 else MINIMUM_OPID
+    reached = max(lost, former_end(log.path)) if len(metadata.config.voters) > 1 else MINIMUM_OPID
     return Recovered(metadata.config, metadata.term, metadata.voted_for, base, spans, max(last.index, base.index),
                      tuple(configs), min(max(scan.commit_index, applied.index), max(last.index, base.index)),
                      origin=metadata.origin, former_end=reached if reached > last else MINIMUM_OPID)

@@ -10,6 +10,7 @@ from consensus.raft.configuration import Change
 from consensus.raft.messages import Message, Payload
 from consensus.raft.timing import Timing
 from consensus.raft.value import value
+from kudu_storage.common.opid import OpId
 
 
 @value
@@ -169,6 +170,13 @@ class AvoidLeading:
 
 
 @value
+class LowerFloor:
+    """No voter's log goes beyond `end`, so the replica gives up the rest of its log's former end (R17)."""
+
+    end: OpId
+
+
+@value
 class Removed:
     """A peer has committed a config that lacks this replica, and `peers` too. The replica then does not lead, and
     neither votes for those peers nor follows them, since together they may be a majority of an earlier config.
@@ -210,4 +218,4 @@ class Retime:
 
 Input = (Start | Tick | LogDurable | LogCut | Propose | Sent | SendFailed | LeaderLost | CopyDone | ReadBarrier |
          ChangeConfig | UnsafeChangeConfig | FirstStart | Transfer | StepDown | Quiesce | AdvanceSafeTime | Wake |
-         LimitAppends | AvoidLeading | Removed | CoalescedHeartbeat | Retime | AppendNoOp | Message)
+         LimitAppends | AvoidLeading | LowerFloor | Removed | CoalescedHeartbeat | Retime | AppendNoOp | Message)

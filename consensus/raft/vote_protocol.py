@@ -11,7 +11,7 @@ from typing import Final
 from consensus.raft import group_bootstrap, idle_groups
 from consensus.raft.effects import PersistVote, Reply, Role, Send
 from consensus.raft.election import Election, Mode, Outcome
-from consensus.raft.inputs import FirstStart, LeaderLost, Start, Tick
+from consensus.raft.inputs import FirstStart, LeaderLost, LowerFloor, Start, Tick
 from consensus.raft.leader_role import become_leader, lead_tick
 from consensus.raft.messages import RunElection, VoteRequest, VoteResponse
 from consensus.raft.refusals import VoteDenial
@@ -37,6 +37,11 @@ def on_start(s: State, _: Start) -> None:
             _elect_if_sole_voter(s)
     elif not _elect_if_sole_voter(s) and s.term == 0:
         s.election_at_us = s.now_us + int(s.draw * s.timing.heartbeat_us / (5 if s.timing.kudu_rules else 1))
+
+
+def on_lower_floor(s: State, event: LowerFloor) -> None:
+    s.vote_floor = max(s.origin.vote_floor, min(s.vote_floor, event.end))
+    s.lift_vote_floor()
 
 
 def _elect_if_sole_voter(s: State) -> bool:

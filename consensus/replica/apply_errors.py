@@ -6,6 +6,7 @@ together. Any other error is an outcome, which the members compare (comparison.p
 from __future__ import annotations
 
 import errno
+from traceback import walk_tb
 from typing import Final
 
 from kudu_storage.errors import DiskError, LogPoisoned, NoSpace, TabletFailed
@@ -17,6 +18,7 @@ _LOCAL_ERRNOS: Final = frozenset({
     errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH})
 # SQLite's primary result codes BUSY, NOMEM, READONLY, IOERR, CORRUPT, FULL and CANTOPEN.
 _OF_SQLITES_FILES: Final = frozenset({5, 7, 8, 10, 11, 13, 14})
+_CHAIN_MAX: Final = 16
 
 
 def is_deterministic(error: BaseException | None) -> bool:
@@ -28,6 +30,16 @@ def is_deterministic(error: BaseException | None) -> bool:
         seen.add(id(error))
         error = error.__cause__
     return True
+
+
+def is_suspect(error: BaseException) -> bool:
+    """Return whether apply() was handling an error of this machine. A handler around the event loop does not count."""
+    chain = [error]
+    while len(chain) < _CHAIN_MAX and (context := chain[-1].__context__) is not None \
+            and (caught := context.__traceback__) is not None \
+            and any(frame is caught.tb_frame for one in chain for frame, _ in walk_tb(one.__traceback__)):
+        chain.append(context)
+    return any(map(_is_local, chain[1:]))
 
 
 def _is_local(error: BaseException) -> bool:

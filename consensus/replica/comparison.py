@@ -4,7 +4,8 @@
                 whether it is in doubt
     response    the responder, its group id, the versions that it knows, and its outcomes from that first operation on
 
-Both are JSON lists. Their extras (outcome_file.F3) have the sender's `agreed_index` and the versions that were used.
+Both are JSON lists. Their extras (outcome_file.F3) have the sender's `agreed_index`, the versions that were used, the
+end of its log, and the last operation that it may have acknowledged.
 
 C1  Up to `agreed_index`, this member's outcomes are those that count (replica/outcomes.V1).
 C2  An own error, a voter that differs, or the first use of a code version puts the member in doubt. It delivers no
@@ -18,6 +19,9 @@ C6  An outcome that a voter has agreed on, or this member before a restart, is f
     stored once per heartbeat interval. If a majority crashes before that, and then agrees on another outcome while the
     rest is unreachable, the rest stops when it returns.
 C7  A learner is promoted only once it has agreed on the operations up to the active config, and keeps up.
+C8  An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
+    vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
+    operation, it never becomes one, even after a restart, and its member stops as after an error of the machine.
 """
 from __future__ import annotations
 
@@ -34,12 +38,23 @@ from consensus.member.member import Member
 from consensus.raft.quorum import majority_size
 from consensus.replica import outcome_file
 from consensus.replica.outcome_file import ERRORS_STORED_MAX, MALFORMED, Stored, read_stored, write_stored
-from consensus.replica.outcomes import SUCCESS, UNKNOWN, Outcomes, differ, may_differ, outcome_text, resolve, verdict_of
+from consensus.replica.outcomes import (
+    SUCCESS,
+    SUSPECT,
+    UNKNOWN,
+    Outcomes,
+    differ,
+    may_differ,
+    outcome_text,
+    resolve,
+    verdict_of,
+)
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.versions import Uses, Versions, uses_from_plain
 from consensus.transport.names import uuid_of_name
 from kudu_storage.background.blocking import to_the_end
+from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame, NoSuchMethod, ReplicaClosed, ReplicaError, RpcError, StateDiverged, Timeout
 from kudu_storage.fs import Disk
 
@@ -72,6 +87,7 @@ class _Peer:
     has_responded: bool = False
     is_examined: bool = False       # A task finds out whether it may be promoted.
     agreed_index: int | None = None     # None from earlier releases
+    led_index: int = _FOR_EVER      # It may have acknowledged the operations up to here.
     matched_index: int = 0          # Its outcomes equal this member's up to here.
     promotable_index: int = 0       # It had agreed up to here when it was last examined.
     warned_index: int = 0
@@ -126,6 +142,7 @@ class Comparison:
         self._applier, self._own = None, record.outcomes_until(snapshot_index, state_index)
         self.agreed_index = max(min(record.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
+        self._owed_index = stored.owed_index if stored.owed_index <= self._opened_index else 0
         self._is_open, self._stored, self._former_group_id = True, stored, stored.group_id
         if self._is_on_disk or stored.diverged_index or earlier.last > max(self._opened_index, 1):
             await self.store()
@@ -134,12 +151,17 @@ class Comparison:
         self._member, self._applier, self._peers = member, applier, {}
         self._patience_s = member.raft.state.timing.election_timeout_us / 1e6
         self._interval_s = member.raft.state.timing.heartbeat_us / 1e6
+        self._led_index = self._opened_index
         self._is_refilled = member.raft.state.lacks_acknowledged
         member.raft.state.may_promote = partial(self._may_promote, member)
         if not self._state_index and not applier.hashes_first_state:
             self.record_first_state(None)
         self.progressed()
         self._host._spawn(self._run(member))
+
+    def role_changed(self, *, is_leader: bool) -> None:
+        if self._member is not None:
+            self._led_index = _FOR_EVER if is_leader else min(self._led_index, self._member.raft.state.terms.last_index)
 
     def end(self) -> None:
         self._former_group_id, self._member = self._group_id(), None
@@ -156,7 +178,7 @@ class Comparison:
             stored = Stored(self._outcomes().newest(ERRORS_STORED_MAX), self.agreed_index,
                             self._is_open and self._is_on_disk, self.versions.known, self._diverged_index,
                             self._earlier if self._earlier.last > self.agreed_index else None, self.versions.uses,
-                            self.versions.first, self._group_id())
+                            self.versions.first, self._group_id(), self._owed_index)
             if stored != self._stored:
                 await to_the_end(write_stored, self._path, stored, self._disk)
                 self._stored, self._has_warned = stored, False
@@ -336,14 +358,21 @@ class Comparison:
         finally:
             peer.is_asked = False
 
-    async def _fetch(self, member: Member, name: str, asked: list[int], **extras: bool) -> tuple[Outcomes, int | None]:
-        """Return a peer's outcomes and its `agreed_index`. Raises RpcError, or one of MALFORMED."""
+    async def _fetch(self, member: Member, name: str, asked: list[int], **extras: bool) -> tuple[Outcomes, Any]:
+        """Return a peer's outcomes and its extras. Raises RpcError, or one of MALFORMED."""
         assert self.ask is not None
         response = await self.ask(name, self._encode(member, asked, **extras), 2 * self._patience_s)
         speaker, plain, found = self._decode(member, response)
         if uuid_of_name(speaker) != uuid_of_name(name):
             raise BadFrame(f"{speaker} responded in place of {name}")
-        return outcome_file.unpack_outcomes(plain, found), int(found.get("agreed_index", 0)) if found else None
+        return outcome_file.unpack_outcomes(plain, found), found
+
+    async def log_end_of(self, name: str) -> OpId | None:
+        """Return a peer's last operation, or None if that is unknown. Peers that can never be asked count as empty."""
+        if self.ask is not None and self._member is not None:
+            with contextlib.suppress(RpcError, KeyError, *MALFORMED):
+                return OpId(*map(int, (await self._fetch(self._member, name, [_FOR_EVER, 0, False]))[1]["log_end"]))
+        return None if self.ask else MINIMUM_OPID
 
     async def _ask_once(self, member: Member, name: str, peer: _Peer, last: int, *, examines: bool = False) -> float:
         """Returns how long to leave a peer alone that cannot respond."""
@@ -351,9 +380,10 @@ class Comparison:
         matched = peer.matched_index        # Recent outcomes are compared with each voter, even if agreed on (C6).
         begin = min(first, max(matched, errors[-ERRORS_STORED_MAX] if len(errors) > ERRORS_STORED_MAX else 0) + 1)
         try:
-            peer.outcomes, peer.agreed_index = await self._fetch(
-                member, name, [begin, last, self._doubted_index >= first], is_first=not peer.has_responded,
-                examines=examines)
+            peer.outcomes, extras = await self._fetch(member, name, [begin, last, self._doubted_index >= first],
+                                                      is_first=not peer.has_responded, examines=examines)
+            peer.agreed_index = int(extras.get("agreed_index", 0)) if extras else None
+            peer.led_index = int(extras.get("led_index", _FOR_EVER))
         except NoSuchMethod:
             peer.outcomes, peer.agreed_index, peer.matched_index = Outcomes(_FOR_EVER, _FOR_EVER), None, last
             peer.is_behind = False
@@ -426,6 +456,7 @@ class Comparison:
                 if use.floor == version or use.op_index <= self.agreed_index}
         outcomes = content if isinstance(content, Outcomes) else Outcomes(1, 0)
         versions, plain = outcome_file.pack(self.versions.known, outcomes, agreed_index=self.agreed_index, uses=uses,
+                                            log_end=[*member.raft.state.terms.last], led_index=self._led_index,
                                             **extras)
         return json.dumps([self._me, member.raft.state.origin.group_id, versions,
                            plain if content is outcomes else content]).encode()
@@ -522,30 +553,42 @@ class Comparison:
         if max(earlier.first, 2) <= index <= earlier.last and earlier.at(index) != UNKNOWN:
             return self._diverge(index, {}) if differ(outcome, earlier.at(index)) else end_of_likeness(earlier)
         until = own.last if index > earlier.last else min(own.last, max(earlier.first - 1, index))
-        votes, silent_count, awaited = {}, 0, []
+        until = min(until, self._owed_index - 1) if index < self._owed_index else until
+        votes, silent, awaited, acknowledged = {}, [], [], {}
         for name in voters:
-            peer = self._peers.get(name) or _Peer()
+            peer = self._peers.get(name) or _Peer(led_index=self._led_index)
             known = own if name == self._me else peer.outcomes if self.ask else Outcomes(_FOR_EVER, _FOR_EVER)
             if known is None or known.last < index:
-                silent_count += 1
+                silent.append(name)
                 awaited += [] if peer.is_late else [known]
             elif index < known.first:
                 until = min(until, known.first - 1)
             else:
                 votes[name], until = known.at(index), min(until, end_of_likeness(known))
+                if votes[name] in (SUCCESS, UNKNOWN) and index <= peer.led_index:
+                    acknowledged[name] = votes[name]
+        acknowledged = acknowledged or ({"its leader": SUCCESS} if index == self._owed_index else {})
+        is_held = bool(awaited) or member.leader in silent
         if finals := self._finals(member, index):
-            votes, silent_count = finals, 0
+            votes, silent = finals, []
             until = min(until, *(self._peers[name].agreed_index or 0 for name in finals))
         elif index <= self._opened_index and None in awaited:
             return 0        # That voter may know of an agreement that a crash has made the others forget.
+        elif SUSPECT in outcome and any(differ(outcome, vote) for vote in acknowledged.values()):
+            self._owed_index = index        # C8
+            return self._diverge(index, acknowledged)
+        elif is_held and (until := own.last_before_suspect(index, until)) < index:
+            return 0
+        elif is_held or acknowledged:
+            silent += [name for name, vote in votes.items() if SUSPECT in vote and differ(outcome, vote)]
         votes = resolve(votes)
-        if (winner := verdict_of(votes.values(), silent_count)) is not None:
+        if (winner := verdict_of([votes[name] for name in votes if name not in silent], len(silent))) is not None:
             return until if not differ(outcome, winner) else \
                 self._diverge(index, {name: vote for name, vote in votes.items() if not differ(vote, winner)})
         if any(differ(outcome, vote) for vote in votes.values()):
             self._doubt(index)
             return 0
-        return until if not awaited and len(voters) - silent_count >= majority_size(len(voters)) else 0
+        return until if not awaited and len(voters) - len(silent) >= majority_size(len(voters)) else 0
 
     def _is_summarized(self, index: int) -> bool:
         """Return whether only a summary is left of this agreed outcome, which the replay will reach without waiting."""
@@ -557,7 +600,8 @@ class Comparison:
         """Stop this member, and return 0. Without `winners` it differs from its own earlier run."""
         self._diverged_index, self.agreed_index = index, index - 1
         own = f"operation {index} {outcome_text(self._own.at(index))}"
-        advice = _FIRST_STATE if index == 1 else f"remove the cause, then {_RESTORE}"
+        advice = _FIRST_STATE if index == 1 else \
+            f"remove the cause, then {'start this member again' if SUSPECT in self._own.at(index) else _RESTORE}"
         if winners:
             other = f"{outcome_text(next(iter(winners.values())))} on {' and '.join(winners)}"
             self._earlier, self.versions.uses = self._earlier.part(0, index - 1), self.versions.uses_until(index - 1)

@@ -15,16 +15,19 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from consensus.replica.apply_errors import is_suspect
+
 SUCCESS: Final = ""
 UNKNOWN: Final = "?"        # A state on disk has stored the operation's index, but may have raised afterwards.
 ROLLED_BACK: Final = "\t-"  # It ends an error after which a state on disk did not have the operation's index.
+SUSPECT: Final = "\t!"      # It follows the fingerprint of an error of replica/comparison.C8.
 _STATE_HASH: Final = "#"
 
 
 def error_outcome(error: BaseException, fingerprint: object) -> str:
     """The class is only for messages and for release 0.5.0. The fingerprint is hashed, since it may have user data."""
     digest = "" if fingerprint is None else hashlib.sha256(ascii(fingerprint).encode()).hexdigest()[:12]
-    return f"{type(error).__name__}\t{digest}"
+    return f"{type(error).__name__}\t{digest}{SUSPECT if is_suspect(error) else ''}"
 
 
 def name_of(outcome: str) -> str:
@@ -110,6 +113,10 @@ class Outcomes:
             return None
         unequal = {*zip(mine.indexes, mine.errors, strict=True)} ^ {*zip(theirs.indexes, theirs.errors, strict=True)}
         return next((index for index, _ in sorted(unequal) if test(mine.at(index), theirs.at(index))), None)
+
+    def last_before_suspect(self, first: int, last: int) -> int:
+        positions = range(bisect_left(self.indexes, first), bisect_right(self.indexes, last))
+        return next((self.indexes[at] - 1 for at in positions if SUSPECT in self.errors[at]), last)
 
     def rolled_back(self) -> dict[int, str]:
         return {at: error for at, error in zip(self.indexes, self.errors, strict=True) if error.endswith(ROLLED_BACK)}

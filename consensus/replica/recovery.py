@@ -31,7 +31,7 @@ from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.set_aside import copy_aside
-from kudu_storage.wal.fill.acknowledged import record_durability, record_former_end
+from kudu_storage.wal.fill.acknowledged import former_end, is_marked_unsynced, record_durability, record_former_end
 from kudu_storage.wal.fill.torn_tail import torn_tail
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_directory import LogDirectory
@@ -53,6 +53,7 @@ class Found(NamedTuple):
     first_index: int            # of the log, or of the next operation if the log is empty
     oldest: Config | None = None        # before the first change of configuration in the log
     bytes_after_snapshot: int = 0       # of the log
+    lacks_unsynced: bool = False        # The log has lost operations that it acknowledged without fsync.
 
 
 def tablet_id_of(group: str) -> str:
@@ -99,7 +100,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         remove_manifest(wal, disk)
     begin = MINIMUM_OPID if snapshot is None else snapshot.last
     with contextlib.ExitStack() as opened, _blamed_on(wal):
-        _keep_torn_tail(directory, tablet_id, wal, disk, is_synced)
+        lost = _keep_torn_tail(directory, tablet_id, wal, disk, is_synced)
         opened.callback((log := open_log(wal, begin)).close)
         scan = scan_log(log.path)
         if _is_superseded(scan, begin):
@@ -107,26 +108,34 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
             remove_log(wal, disk)
             opened.callback((log := open_log(wal, begin)).close)
             scan = scan_log(log.path)
-        record_durability(wal, disk, is_synced=is_synced)
+        lost = max(lost, former_end(wal) if is_marked_unsynced(wal) else MINIMUM_OPID)
+        record_durability(wal, disk, is_synced=is_synced and lost <= log.last)
         if not scan.first_index:        # Nothing else would show the loss of the snapshot.
             record_former_end(wal, begin, disk)
         oldest = _members_of(scan, names)
-        found = Found(log, metadata, snapshot, recovered_from(metadata, begin, scan, log, names), scan.timestamp,
-                      log.first_index, oldest, _bytes_after(log, begin.index))
+        found = Found(log, metadata, snapshot, recovered_from(metadata, begin, scan, log, names, lost), scan.timestamp,
+                      log.first_index, oldest, _bytes_after(log, begin.index), lost > log.last)
         opened.pop_all()
     return found
 
 
-def _keep_torn_tail(directory: str, tablet_id: str, wal: str, disk: Disk, is_synced: bool) -> None:
-    """Copy the intact entries that recovery will drop. They raise no vote floor, which no log might reach after a power
-    loss on all members. If the member is running, opening its log reports that."""
+def _keep_torn_tail(directory: str, tablet_id: str, wal: str, disk: Disk, is_synced: bool) -> OpId:
+    """Copy the intact entries that recovery will drop, and return the vote floor that they raise (R17). If the member
+    is running, opening its log reports that."""
+    floor = MINIMUM_OPID
     with contextlib.suppress(LogLocked), contextlib.closing(LogDirectory(wal, True, disk)):
-        if (tail := torn_tail(wal, was_synced=is_synced)) is not None and tail.segments:
+        if (tail := torn_tail(wal, was_synced=is_synced)) is not None:
+            _log.warning("%s: %s", wal, tail)
             try:
-                copy = copy_aside(directory, tablet_id, [os.path.join(directory, "instance"), *tail.segments], disk)
-                _log.warning("%s: %s; its tail was set aside in %s", wal, tail, copy)
+                if tail.was_acknowledged:
+                    record_durability(wal, disk, is_synced=False)
+                    record_former_end(wal, floor := tail.end, disk)
+                if tail.segments:
+                    copy = copy_aside(directory, tablet_id, [os.path.join(directory, "instance"), *tail.segments], disk)
+                    _log.warning("%s: the log's tail was set aside in %s", wal, copy)
             except NoSpace:
-                _log.warning("%s: %s; there is no space to set its tail aside", wal, tail)
+                _log.warning("%s: there is no space to set the log's tail aside", wal)
+    return floor
 
 
 @contextlib.contextmanager

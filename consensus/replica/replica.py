@@ -30,10 +30,11 @@ from consensus.member.log_port import ReplicaLog
 from consensus.member.member import Member
 from consensus.member.metadata import RETRY_S
 from consensus.member.ports import Clock, Network, Random
+from consensus.member.vote_floor import reachable_floor
 from consensus.member.waiters import Watchers, check_loop
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
-from consensus.raft.inputs import CopyDone
+from consensus.raft.inputs import CopyDone, LowerFloor
 from consensus.raft.messages import UpdateRequest
 from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
@@ -94,6 +95,7 @@ from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.set_aside import COPIES_MAX, copies_set_aside, remove_surplus_copies
 from kudu_storage.protos import pb
+from kudu_storage.wal.fill.acknowledged import lower_former_end
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import check_scrub
 
@@ -347,7 +349,7 @@ class RaftReplica(ReplicaCalls):
         return Log.open(path, begin=begin, **self._log_options)
 
     async def _restore(self, found: Found) -> None:
-        self._log, self._metadata = found.log, found.metadata
+        self._log, self._metadata, self._lacks_unsynced = found.log, found.metadata, found.lacks_unsynced
         self._requests = RequestTable()
         if found.snapshot is not None:
             self._requests.restore(found.snapshot.requests)
@@ -410,6 +412,8 @@ class RaftReplica(ReplicaCalls):
         member.start()
         self._removal.resume(member)
         self._spawn(self._stalls.run(member, self._applier, lambda: self._running is member))
+        if self._lacks_unsynced:
+            self._spawn(self._lower_vote_floor(member))
         if len(self._set_aside) > COPIES_MAX:
             self._spawn(_quietly(self._limit_set_aside(member)))
 
@@ -591,6 +595,16 @@ class RaftReplica(ReplicaCalls):
         if self._running is member:
             self._warn(f"is repairing {error}")
             await self._start_again(member, prepare, "this replica's corrupt files are being replaced")
+
+    async def _lower_vote_floor(self, member: Member) -> None:
+        """Only what was never synced is given up without an operator. A repair's floor, in the origin, stays."""
+        while self._core.vote_floor > self._core.origin.vote_floor and \
+                (end := await reachable_floor(member, self._comparison.log_end_of, is_synced=False)) is not None:
+            self._warn(f"has lost unsynced operations up to {self._core.vote_floor}, and no running voter has those "
+                       f"after {end}; going on without them")
+            member.driver.feed(LowerFloor(end))
+            with contextlib.suppress(OSError):      # The next start would ask the voters again.
+                await to_the_end(lower_former_end, self._log.path, end, self._disk)
 
     async def _limit_set_aside(self, member: Member) -> None:
         await self._until(lambda: not member.raft.state.lacks_acknowledged or self._member is not member)
@@ -794,6 +808,7 @@ class _Events:
 
     def role_changed(self, effect: fx.RoleChanged) -> None:
         self._replica._trail.role(effect)
+        self._replica._comparison.role_changed(is_leader=effect.role is fx.Role.LEADER)
         self._replica._watchers.wake()
 
     def voted(self, term: int, voted_for: str | None) -> None:

@@ -73,9 +73,11 @@ class Versions:
         if not (beyond := [use for use in self.uses.values() if use.floor > self.own]):
             return None
         index = min(use.op_index for use in beyond)
+        known = "" if self.own else "; if this code knows the operation, give it that code_version"
         return StateDiverged(
             f"the group has applied operation {index}, which needs newer code than this member has", index=index,
-            advice=f"upgrade this member from code version {self.own} to {max(beyond).floor}, and start it again")
+            advice=f"upgrade this member from code version {self.own} to {max(beyond).floor}, and start it again"
+                   + known)
 
     def why_too_old(self, name: str, voters: Iterable[str]) -> str | None:
         """Return why operations that the group uses would be refused if this member were a voter."""

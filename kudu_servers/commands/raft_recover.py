@@ -13,8 +13,8 @@ from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
     from consensus.client.reports import Views
-    from consensus.replica.survivor import Survivor
     from consensus.replica.tls import Tls
+    from kudu_servers.commands.raft_survivor import Survivor
 
 
 @click.command("recover", cls=FlagCommand)
@@ -33,7 +33,7 @@ def recover(directory: str, dry_run: bool, force: bool, group: str | None, timeo
     """
     from pathlib import Path
 
-    from consensus.replica.survivor import Survivor
+    from kudu_servers.commands.raft_survivor import Survivor
     from kudu_storage.common.arguments import directory as checked
     from kudu_storage.fs.ownership import check_owner_of
 

@@ -28,9 +28,9 @@ from kudu_servers.tablet_manager.corruption import CorruptReplicas
 from kudu_servers.tablet_manager.eviction import EvictedLog, Verdict
 from kudu_servers.tablet_manager.files import Stored, check_tablet_id
 from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
+from kudu_servers.tablet_manager.peer_logs import floor_within_reach
 from kudu_servers.tablet_manager.quiescing import quiesce_replicas
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
-from kudu_servers.tablet_manager.vote_floor import reachable_floor
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.opid import OpId
@@ -195,7 +195,7 @@ class TabletManager:
     async def _await_refill(self, replica: ManagedReplica, tablet: ReplicatedTablet) -> None:
         """Watch a replica that has lost operations, and reopen it with a lower vote floor if no voter has them."""
         host, loss = self.host, tablet.store.unsynced_loss
-        floor = await reachable_floor(host.shared, tablet)
+        floor = await floor_within_reach(host.shared, tablet)
         while floor is None and tablet.member.raft.state.terms.last < loss.end and not tablet.has_ended:
             await asyncio.sleep(_REFILL_POLL_S)     # The torn tail of a synced log has raised no floor.
         del self._retries[replica.tablet_id]

@@ -175,7 +175,7 @@ def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() ->
     require_none((module, name) for module, name in imports_within("kudu_servers")
                  if place_of(name) in {("kudu_storage", "embedded"), ("consensus", "replica")}
                  and module not in {f"kudu_servers.commands.{name}"
-                                    for name in ("raft_group", "raft_recover", "raft_trail", "scrub")})
+                                    for name in ("raft_group", "raft_recover", "raft_survivor", "raft_trail", "scrub")})
 
 
 def follows_an_arrow(module: str, name: str) -> bool:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import json
 import shutil
 
@@ -202,6 +203,76 @@ async def test_another_class_of_error_is_a_divergence_only_between_fingerprints(
             assert "raised KeyError with the fingerprint" in str(await group.stopped(follower))
         else:
             await all_ready(group)
+
+
+def wrapping(kind):
+    class Wrapping(kind):
+        is_full, delay_s = False, 0
+
+        async def apply(self, op):
+            try:
+                if self.is_full:
+                    raise OSError(errno.ENOSPC, "full")
+            except OSError:
+                raise KeyError("cannot store it")       # noqa: B904
+            await asyncio.sleep(self.delay_s)       # of simulated time, in which the errors reach each other
+            return super().apply(op)
+
+    return Wrapping
+
+
+def fill_disks(replicas):
+    for replica in replicas:
+        replica.machine.is_full = True
+    return replicas
+
+
+@pytest.mark.parametrize(("names", "delay_s"), [("abc", 0), ("abc", 0.1), ("abc", 4), ("abcde", 0.1)])
+@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
+@in_loop
+async def test_full_disks_of_a_majority_do_not_undo_what_the_leader_has_acknowledged(tmp_path, kind, names, delay_s):
+    async with Members(tmp_path, names, kind=wrapping(kind)) as group:
+        leader = await group.leader()
+        leader.machine.delay_s = delay_s
+        full = fill_disks([replica for replica in group.replicas.values() if replica is not leader][:3])
+        assert await leader.propose(b"x") == 1
+        await until(lambda: all("then start this member again" in str(replica.failure) for replica in full))
+        for replica in full:
+            await group.stop(replica.name)
+            await group.start(replica.name)
+        leader.machine.delay_s = 0
+        assert await (await group.leader()).propose(b"y") == 2
+        await all_ready(group)
+
+
+@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
+@in_loop
+async def test_disks_that_stay_full_do_not_undo_it_once_the_leader_is_gone(tmp_path, kind):
+    async with Members(tmp_path, kind=(kind := wrapping(kind))) as group:
+        leader = await group.leader()
+        names = [one.name for one in fill_disks([one for one in group.replicas.values() if one is not leader])]
+        assert await leader.propose(b"x") == 1
+        for is_full in True, False:
+            await until(lambda: any(group.replicas[name].failure for name in names))
+            await asyncio.sleep(A_WHILE_S)
+            await asyncio.gather(*map(group.stop, list(group.replicas)))
+            kind.is_full = is_full
+            await asyncio.gather(*map(group.start, names))
+        assert await (await group.leader()).propose(b"y") == 2
+
+
+@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
+@in_loop
+async def test_a_quota_outvotes_a_follower_that_lacks_it_and_needs_no_voter_that_is_down(tmp_path, kind):
+    async with Members(tmp_path, kind=wrapping(kind)) as group:
+        leader = await group.leader()
+        odd, other = [replica for replica in group.replicas.values() if replica is not leader]
+        fill_disks([leader, other])
+        await reject(leader, b"over a quota")
+        await until(lambda: isinstance(odd.failure, StateDiverged))
+        await group.stop(odd.name)
+        await reject(leader, b"over a quota")
+        await all_ready(group)
 
 
 class Seeded(Odd):

@@ -12,8 +12,8 @@ from support.replicas.operated_group import InMemory, Operated, healthy
 from support.waiting import in_loop, until
 
 import consensus
-from consensus.replica import survivor
 from consensus.replica.fencing import term_after_loss
+from kudu_servers.commands import raft_survivor
 from kudu_storage.errors import DiskError, InvalidArgument
 
 pytestmark = pytest.mark.simulated
@@ -117,7 +117,7 @@ async def test_a_survivor_leads_in_a_later_term_than_any_that_it_has_missed(tmp_
         await asyncio.gather(*map(group.stop, "bc"))
         if way == "interrupted":
             with monkeypatch.context() as patch:
-                patch.setattr(survivor, "write_consensus_metadata", fail)
+                patch.setattr(raft_survivor, "write_consensus_metadata", fail)
                 await recover(tmp_path / "a", run=refusal)
         if way != "online":
             await recover(tmp_path / "a")

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import random
 import shutil
 from pathlib import Path
@@ -71,4 +72,39 @@ async def test_a_group_restarts_with_torn_tails_and_keeps_their_entries(tmp_path
     assert group.values("a") == [*VALUES[:2], "new"]
     (copy,) = a.status().set_aside
     assert [path.read_bytes() for path in Path(copy).glob("wals/*/wal-*")] == [torn]
+    await group.__aexit__()
+
+
+@pytest.mark.parametrize(("durability", "wire"), [("os", False), ("fsync", False), ("os", True)])
+@in_loop
+async def test_a_hole_in_an_unsynced_log_elects_no_lagging_member(tmp_path, durability, wire):
+    group, segments = await after_a_power_loss(tmp_path, "c", durability="os", wire=wire)
+    overwrite(segments["b"], 8192)
+    await group.start("b", durability=durability)
+    await group.stop("b")
+    b, c = await group.start("b", durability=durability), await group.start("c")
+    with pytest.raises(Timeout):
+        await c.wait_for_leader(10 * TIMING.election_timeout_us / 1e6)
+    assert b.status().lacks_acknowledged
+    await group.start("a")
+    await until(lambda: group.values("b") == group.values("c") == VALUES)
+    await group.__aexit__()
+
+
+@pytest.mark.parametrize("durability", ["os", "fsync"])
+@in_loop
+async def test_a_majority_with_unsynced_losses_goes_on_with_its_longest_log_in_the_end(tmp_path, durability):
+    timing = dataclasses.replace(TIMING, follower_failed_us=8_000_000)
+    group, segments = await after_a_power_loss(tmp_path, durability="os", timing=timing)
+    overwrite(segments["a"], 4096)
+    overwrite(segments["b"], 8192)
+    for name in "ab":
+        await group.start(name, durability=durability)
+        await group.stop(name)
+        await group.start(name, durability=durability)
+    with pytest.raises(Timeout):
+        await group.replicas["a"].wait_for_leader(7)
+    await (await group.leader()).propose(b"new")
+    await group.level()
+    assert group.values("a") == [*VALUES[:2], "new"]
     await group.__aexit__()
