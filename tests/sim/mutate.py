@@ -31,9 +31,12 @@ from sim.mutations import MUTATIONS, Mutation
 ROOT = Path(__file__).resolve().parents[2]
 # Where what was built is: the checkout itself, or where the package was installed.
 BUILT = Path(kudu_storage.__file__).resolve().parents[1]
-SEEDS = {"core": 120, "fast_path": 120, "stack": 40, "": 0}
+SEEDS = {"core": 120, "fast_path": 120, "stack": 40, "group": 15, "": 0}
 STACK_SEEDS_BESIDE_A_TEST = 5       # each takes a second, and the test decides whether the bug is caught
 TIMEOUT_S = 600
+GROUP_SIMULATION = ("tests/sim/cluster/scripted/test_group_procedures.py"
+                    "::test_no_procedure_loses_more_than_it_says_or_repeats_a_term")
+_PYTEST = "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", f"{ROOT}/pyproject.toml", "--rootdir", str(ROOT)
 
 
 class Verdict(NamedTuple):
@@ -101,11 +104,11 @@ def _build(mutation: Mutation, into: Path) -> None:
         raise BadMutation(f"{mutation.what}: {done.stderr[-2000:]}")
 
 
-def _run(into: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+def _run(into: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     path = os.pathsep.join(map(str, (into, ROOT / "tests", ROOT / "tests", BUILT)))
     try:
-        return subprocess.run([sys.executable, "-B", *arguments], env={**os.environ, "PYTHONPATH": path}, cwd=into,
-                              capture_output=True, text=True, timeout=TIMEOUT_S)
+        return subprocess.run([sys.executable, "-B", *arguments], env={**os.environ, **variables, "PYTHONPATH": path},
+                              cwd=into, capture_output=True, text=True, timeout=TIMEOUT_S)
     except subprocess.TimeoutExpired:
         return subprocess.CompletedProcess(arguments, 1, f"nothing within {TIMEOUT_S} s", "")
 
@@ -150,8 +153,7 @@ def by_scenario(mutation: Mutation, into: Path) -> str | None:
 def by_test(mutation: Mutation, into: Path) -> str | None:
     """The first test that fails, in the first tier or else in the full one."""
     for tier in "--all-cases", "--full":
-        done = _run(into, "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml"),
-                    "--rootdir", str(ROOT), tier, *(str(ROOT / name) for name in mutation.tests.split()))
+        done = _run(into, *_PYTEST, tier, *(str(ROOT / name) for name in mutation.tests.split()))
         if done.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
             failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
             return failed[1] if failed else _last_line(done)
@@ -160,8 +162,19 @@ def by_test(mutation: Mutation, into: Path) -> str | None:
 
 def by_seed(mutation: Mutation, into: Path, count: int) -> str | None:
     """The first seed that notices, and what it says."""
+    if mutation.seeds == "group":
+        return by_group_seed(into, count)
     done = _run(into, "-c", _SEEDS, str(into), mutation.seeds, str(count))
     return _last_line(done) if done.returncode else None
+
+
+def by_group_seed(into: Path, count: int) -> str | None:
+    for seed in range(count):
+        done = _run(into, *_PYTEST, "--full", "-n0", f"{ROOT / GROUP_SIMULATION}[{seed}]", KUDU_STORAGE_EFFORT="10")
+        if done.returncode:
+            said = re.search(r"^E +(.*)", done.stdout, re.MULTILINE)
+            return f"seed {seed} of the group: {said[1] if said else _last_line(done)}"
+    return None
 
 
 def _last_line(done: subprocess.CompletedProcess[str]) -> str:
@@ -196,8 +209,9 @@ HEAD = """# Deliberate bugs, and what catches them
 Output of `python -m sim.mutate --markdown tests/sim/raft-mutations.md` (with `tests/` and the root
 on the path). Each mutation replaces text in one file of a copy of the packages, and a native module is rebuilt there.
 {missed} of {count} are missed. The third column has the line of a transcript in `tests/scenarios`, or the test, that
-catches the bug. The fourth has the first seed that catches it unaided, among {core} seeds of the core's simulator or
-{stack} of the full stack's ({beside_a_test} if a test catches the bug). A `-` there means that no seed did: some bugs
+catches the bug. The fourth has the first seed that catches it unaided, among {core} seeds of the core's simulator,
+{stack} of the full stack's ({beside_a_test} if a test catches the bug), or {group} of an operated group's.
+A `-` there means that no seed did: some bugs
 only cost time, are masked by a second rule, or need what the simulators lack (readers, logs without syncs). The test
 suite runs a sample of the mutations (`tests/sim/test_mutations.py`).
 
@@ -252,7 +266,7 @@ def main() -> int:
     parser.add_argument("--markdown", metavar="FILE")
     parser.add_argument("--keep", type=Path, metavar="FILE", help="verdicts, to go on from when stopped")
     arguments = parser.parse_args()
-    seeds = {"core": arguments.core_seeds, "fast_path": arguments.core_seeds, "stack": arguments.stack_seeds, "": 0}
+    seeds = {**SEEDS, "core": arguments.core_seeds, "fast_path": arguments.core_seeds, "stack": arguments.stack_seeds}
     chosen = [m for m in MUTATIONS if not arguments.names or m.rule in arguments.names]
     verdicts = run_all(chosen, seeds, arguments.workers, arguments.keep)
     missed = sum(v.missed for v in verdicts)

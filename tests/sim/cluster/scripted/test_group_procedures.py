@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import hashlib
 import itertools
 import json
@@ -40,8 +41,14 @@ _running = []       # In a member's process, its replica.
 # -- a member's process ------------------------------------------------------------------------------------------------
 class Application:
     fails = False
+    no_room_for = b""
 
     def apply(self, op):
+        try:
+            if op.payload == self.no_room_for:
+                raise OSError(errno.ENOSPC, "the disk is full")
+        except OSError:
+            raise KeyError(op.index)        # noqa: B904
         if self.fails or self.version_needed(op.payload) > self.code_version:
             raise KeyError(op.index)
         return super().apply(op)
@@ -95,6 +102,11 @@ def wait_for_peers():
 
 def break_apply():
     running().machine.fails = True
+
+
+def fill_disk_unless_leading(payload):
+    running().machine.no_room_for = b"" if running().is_leader else payload
+    return not running().is_leader
 
 
 def payloads():
@@ -152,8 +164,9 @@ class Group:
         def attempt():
             ended = run_ours("raft", command, listed, *map(str, arguments), "--timeout", "10")
             note(f"raft {command} {arguments} exits with {ended.returncode}: {ended.stdout[-300:]}{ended.stderr}")
-            is_unsafe = "would have no majority" in ended.stderr        # while the fault lasts
-            assert ended.returncode in (0, 1, 3) or is_unsafe or (done_if and done_if in ended.stderr), ended.stderr
+            # A fault makes a change unsafe while it lasts, and can drop the message that makes a successor stand.
+            is_passing = ("Timeout" if command == "transfer" else "would have no majority") in ended.stderr
+            assert ended.returncode in (0, 1, 3) or is_passing or (done_if and done_if in ended.stderr), ended.stderr
             assert "Traceback" not in ended.stderr and "the state differs" not in ended.stdout
             return not ended.returncode or bool(done_if and done_if in ended.stderr)
 
@@ -350,36 +363,71 @@ def restore_a_diverged_member(group):
     group.raft("status")
 
 
+def fill_the_followers_disks(group):
+    time.sleep(5)       # The last fault may still cause an election.
+    full = [member for member in group.running if member.process.call(fill_disk_unless_leading, b"large")]
+    group.write(b"large")
+    wait_until(lambda: not any(member.process.is_alive for member in full), "the followers to stop")
+    for member in full:
+        member.start()
+    group.raft("status")
+
+
 def lose_a_disk(group):
-    """A founder returns with the list that has only itself, so no fault may hide its former group from the client."""
+    """A founder may return with a list of only itself, so no fault may hide its former group from the client."""
     group.raft("status")
     member = min(group.running, key=lambda member: len(member.options["peers"]))
     member.destroy()
-    member.start()
+    member.start(group.rng.choice([None, [*group.names, member.name]]))
     member.process.call(wait_for_peers)
     if len(member.options["peers"]) == 1:       # It has led term 1 of a group of its own, which took no write.
         group.terms_file.write_text(group.terms_file.read_text().replace("\n1\n", "\n", 1))
     group.raft("status")
 
 
+@contextlib.contextmanager
+def with_a_lagging_peer(group, faulty):
+    """The member is stopped for the block. It then first meets only one that lacks acknowledged writes."""
+    late, away = group.rng.sample([member for member in group.running if member is not faulty], 2)
+    late.stop()
+    missed = [group.rng.randbytes(group.rng.choice([600, 3000])).hex().encode()
+              for _ in range(group.rng.choice([2, 6]))]
+    for payload in missed:
+        group.write(payload)
+    faulty.stop()
+    away.stop()
+    yield missed
+    faulty.disk.sync()
+    faulty.start()
+    late.start()
+    time.sleep(8)
+    away.start()
+
+
 def corrupt_a_file(group):
-    """The faulty member first meets only one that lacks an acknowledged write."""
     for part in "wals/*/wal-*", group.rng.choice(["wals/*/wal-*", "snapshots/" + "?" * 32, "consensus-meta/*"]):
-        group.raft("snapshot", "--member", (order := group.rng.sample(group.running, 3))[0].name)
+        group.raft("snapshot", "--member", (faulty := group.rng.choice(group.running)).name)
         group.raft("status")
-        faulty, late, away = order
-        late.stop()
-        group.write(b"without %s at %f" % (late.name.encode(), time.time()))
-        faulty.stop()
-        away.stop()
-        path, fault = group.rng.choice(sorted(faulty.directory.glob(part))), group.rng.choice(stored_faults.FAULTS)
-        note(f"stored fault: {fault} in {path}")
-        stored_faults.inject(fault, path, group.rng)
-        faulty.disk.sync()
+        with with_a_lagging_peer(group, faulty):
+            path, fault = group.rng.choice(sorted(faulty.directory.glob(part))), group.rng.choice(stored_faults.FAULTS)
+            note(f"stored fault: {fault} in {path}")
+            stored_faults.inject(fault, path, group.rng)
+    group.raft("status")
+
+
+def tear_an_unsynced_log(group):
+    faulty = group.rng.choice(group.running)
+    faulty.options["durability"] = "os"
+    kill(group, faulty)
+    with with_a_lagging_peer(group, faulty) as missed:
+        for path in faulty.directory.glob("wals/*/wal-*"):
+            if (at := path.read_bytes().find(missed[-2][600:620])) > 0:
+                stored_faults.overwrite(path, at // 512 * 512)
+        del faulty.options["durability"]
+    if group.kind == OnSqlite.__name__ and not faulty.process.is_alive:     # Its state is ahead of its log.
+        for path in faulty.disk.path.glob("db*"):
+            path.unlink()
         faulty.start()
-        late.start()
-        time.sleep(8)
-        away.start()
     group.raft("status")
 
 
@@ -423,7 +471,8 @@ def recover_online(group):
 
 
 PROCEDURES = [replace_a_member, promote_a_learner, transfer_and_snapshot, upgrade_the_code, restore_a_diverged_member,
-              back_up_and_restore, recover_offline, recover_online, corrupt_a_file]
+              back_up_and_restore, recover_offline, recover_online, corrupt_a_file, tear_an_unsynced_log,
+              fill_the_followers_disks]
 
 
 @pytest.mark.slow
