@@ -77,9 +77,11 @@ def mutated(bug: Mutation | list[Mutation], into: Path) -> None:
     mutations = [bug] if isinstance(bug, Mutation) else bug
     texts = mutated_sources(mutations)
     unneeded = shutil.ignore_patterns("*.pyx", "*.proto")       # cached bytecode stays valid for unchanged files
-    needs_build = any(path.endswith(".pyx") for path in texts)
+    # The processes that tests start look for all packages beside kudu_storage.
+    needs_all = any(mutation.path.endswith(".pyx") or mutation.tests or mutation.seeds == "group"
+                    for mutation in mutations)
     for package in ("kudu_storage", "consensus", "kudu_servers"):
-        if needs_build or package == "consensus" or any(path.startswith(f"{package}/") for path in texts):
+        if needs_all or package == "consensus" or any(path.startswith(f"{package}/") for path in texts):
             shutil.copytree(BUILT / package, into / package, ignore=unneeded)
     for path, text in texts.items():
         (into / path).write_text(text)
@@ -172,7 +174,7 @@ def by_group_seed(into: Path, count: int) -> str | None:
     for seed in range(count):
         done = _run(into, *_PYTEST, "--full", "-n0", f"{ROOT / GROUP_SIMULATION}[{seed}]", KUDU_STORAGE_EFFORT="10")
         if done.returncode:
-            said = re.search(r"^E +(.*)", done.stdout, re.MULTILINE)
+            said = re.search(r"^(?:E +)?([\w.]+(?:Error|Timeout)\b.*)", done.stdout, re.MULTILINE)
             return f"seed {seed} of the group: {said[1] if said else _last_line(done)}"
     return None
 

@@ -76,8 +76,8 @@ def run_member(arguments):
     async def run():
         machine = MACHINES[kind](f"{disk}/db")
         machine.code_version = version
-        replica = consensus.RaftReplica(f"{disk}/raft", sm=machine, admin=True, snapshot_every="16KiB",
-                                        segment_size="16KiB", scrub=60, repair=True, **options)
+        replica = consensus.RaftReplica(f"{disk}/raft", sm=machine, admin=True, segment_size="16KiB", scrub=60,
+                                        repair=True, **options)
         await replica.start()
         _running.append(replica)
         await asyncio.gather(replica.serve_forever(), record_terms(replica))
@@ -98,6 +98,11 @@ def call_replica(method, *arguments):
 
 def wait_for_peers():
     wait_until(lambda: len(running()._core.configs.active.peers) > 1)
+
+
+def has_stood_before_catching_up():
+    call_replica("ready")
+    return any("votes for itself" in path.read_text() for path in Path(running().folder).glob("trail/*"))
 
 
 def break_apply():
@@ -126,7 +131,8 @@ class Member:
 
     def start(self, names=None, **options):
         if names is not None:
-            self.options = {"me": self.name, "peers": {name: ADDRESSES[name] for name in names}, **options}
+            self.options = {"me": self.name, "peers": {name: ADDRESSES[name] for name in names},
+                            "snapshot_every": self._group.snapshot_every, **options}
         if not self.host.is_up:
             self.host.power_on()
         arguments = [str(self.disk.path), str(self._group.terms_file), self._group.kind, self.version, self.options]
@@ -143,7 +149,8 @@ class Member:
 
 
 class Group:
-    def __init__(self, directory, kind, rng):
+    def __init__(self, directory, kind, snapshot_every, rng):
+        self.snapshot_every = snapshot_every
         self.directory, self.terms_file, self.kind, self.rng = directory, directory / "terms", kind, rng
         self.members = {name: Member(name, self) for name in ADDRESSES}
         self.acknowledged, self._numbers = set(), itertools.count()
@@ -374,15 +381,19 @@ def fill_the_followers_disks(group):
 
 
 def lose_a_disk(group):
-    """A founder may return with a list of only itself, so no fault may hide its former group from the client."""
-    group.raft("status")
+    """A founder also returns with a list of only itself, so no fault may hide its former group from the client."""
     member = min(group.running, key=lambda member: len(member.options["peers"]))
-    member.destroy()
-    member.start(group.rng.choice([None, [*group.names, member.name]]))
-    member.process.call(wait_for_peers)
-    if len(member.options["peers"]) == 1:       # It has led term 1 of a group of its own, which took no write.
-        group.terms_file.write_text(group.terms_file.read_text().replace("\n1\n", "\n", 1))
     group.raft("status")
+    first_names = list(member.options["peers"])
+    for names in [group.names, first_names] if len(first_names) == 1 else [first_names]:
+        member.destroy()
+        member.start(names)
+        member.process.call(wait_for_peers)
+        if len(names) == 1:     # It has led term 1 of a group of its own, which took no write.
+            group.terms_file.write_text(group.terms_file.read_text().replace("\n1\n", "\n", 1))
+        else:
+            assert not member.process.call(has_stood_before_catching_up)
+        group.raft("status")
 
 
 @contextlib.contextmanager
@@ -405,11 +416,13 @@ def with_a_lagging_peer(group, faulty):
 
 
 def corrupt_a_file(group):
-    for part in "wals/*/wal-*", group.rng.choice(["wals/*/wal-*", "snapshots/" + "?" * 32, "consensus-meta/*"]):
+    for part in "wals/*/wal-*", "snapshots/" + "?" * 32, group.rng.choice(["wals/*/wal-*", "consensus-meta/*"]):
         group.raft("snapshot", "--member", (faulty := group.rng.choice(group.running)).name)
         group.raft("status")
         with with_a_lagging_peer(group, faulty):
             path, fault = group.rng.choice(sorted(faulty.directory.glob(part))), group.rng.choice(stored_faults.FAULTS)
+            if not part.startswith("wals"):     # All other faults of these files come down to a wrong checksum.
+                fault = group.rng.choice([fault, "missing"])
             note(f"stored fault: {fault} in {path}")
             stored_faults.inject(fault, path, group.rng)
     group.raft("status")
@@ -478,7 +491,8 @@ PROCEDURES = [replace_a_member, promote_a_learner, transfer_and_snapshot, upgrad
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(tries(len(STARTS))))
 def test_no_procedure_loses_more_than_it_says_or_repeats_a_term(tmp_path: Path, seed):
-    group = Group(tmp_path, list(MACHINES)[seed % len(MACHINES)], random.Random(seed))
+    snapshot_every = "1MiB" if seed % 3 == 1 else "16KiB"       # An old snapshot has an old config.
+    group = Group(tmp_path, list(MACHINES)[seed % len(MACHINES)], snapshot_every, random.Random(seed))
     with group.under_load():
         for step in STARTS[seed % len(STARTS)], lose_a_disk, *group.rng.sample(PROCEDURES, len(PROCEDURES)):
             note(f"step: {step.__name__}")
