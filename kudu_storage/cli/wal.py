@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from kudu_storage.wal.report import Problem, SegmentReport
-    from kudu_storage.wal.tools.segment_check import Batches
+    from kudu_storage.wal.segment_check import Batches
 
 
 class _LogPath(click.Path):

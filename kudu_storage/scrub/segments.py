@@ -15,7 +15,7 @@ from kudu_storage.scrub.reader import DiskReader
 from kudu_storage.wal.log_inspection import has_lost_end
 from kudu_storage.wal.reader import SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import error_class
-from kudu_storage.wal.tools.segment_check import SegmentCheck
+from kudu_storage.wal.segment_check import SegmentCheck
 
 if TYPE_CHECKING:
     from kudu_storage.wal.log import Log

@@ -23,8 +23,8 @@ from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.report import error_class
+from kudu_storage.wal.segment_check import SegmentCheck
 from kudu_storage.wal.short_runs import ANCHORED_NAME
-from kudu_storage.wal.tools.segment_check import SegmentCheck
 
 
 class _Staged(NamedTuple):

@@ -29,10 +29,10 @@ from kudu_storage.wal.reader import (
     was_removed,
 )
 from kudu_storage.wal.report import Problem, error_class
+from kudu_storage.wal.segment_check import Batches, ChunkHook, SegmentCheck, index_gap
 from kudu_storage.wal.segment_writers import continues, writer_of
 from kudu_storage.wal.survey import survey_log
 from kudu_storage.wal.tools.entries import parse_entry_batch
-from kudu_storage.wal.tools.segment_check import Batches, ChunkHook, SegmentCheck, index_gap
 
 _ENTRY_NUMBER_BITS: Final = 40
 

@@ -49,9 +49,9 @@ from kudu_storage.wal.manifest import (
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.report import Problem
+from kudu_storage.wal.segment_check import SegmentCheck
 from kudu_storage.wal.segment_rewrite import rewrite_segment
 from kudu_storage.wal.tools.offline_log import OfflineLog, is_other_history
-from kudu_storage.wal.tools.segment_check import SegmentCheck
 
 # It lets an incomplete output be repaired again. Opening the output for writing removes it, like any temporary file.
 _FORMER_MANIFEST: Final = f"{MANIFEST_NAME}.former"

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from typing import Final, NoReturn
 
 from kudu_storage.wal.report import Problem
+from kudu_storage.wal.segment_check import Batches
 from kudu_storage.wal.tools.offline_log import OfflineLog, error_of
-from kudu_storage.wal.tools.segment_check import Batches
 
 # A writer that is in the middle of an append can look like corruption; after this many reads it counts as such.
 _LOOKS: Final = 3

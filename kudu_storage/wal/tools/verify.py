@@ -13,8 +13,8 @@ from typing import Any
 
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.segment_check import ChunkHook
 from kudu_storage.wal.tools.offline_log import OfflineLog
-from kudu_storage.wal.tools.segment_check import ChunkHook
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,6 +58,7 @@ def lived(root: Path, seed: int, *, with_kills: bool = False) -> Life:
             other = pickle.loads(pickle.dumps(life))
             other.random.seed(-seed - 1)
             with other.open(shutil.copytree(life.live, root / "other"), archive=root / "other-archive") as tablet:
+                tablet.log.reset_archive()
                 for _ in range(40):
                     other.write(tablet)
         if life.random.random() < 0.5:

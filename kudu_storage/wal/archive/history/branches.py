@@ -142,7 +142,7 @@ class Branch:
     def find(self, index: int) -> Operation | None:
         """Return an operation, or None if it is missing or cannot be read. It reads one whole segment."""
         for timeline, sequences in reversed(self.pieces):
-            if count := bisect_right(sequences, index, key=lambda sequence: self.index_from(sequence) or math.inf):
+            if count := bisect_right(sequences, index, key=lambda sequence: self.index_from(sequence) or index + 1):
                 with contextlib.suppress(*SPOILT, MissingKey):
                     found = find_operation([timeline.path_of(sequences[count - 1])], index)
                     return Operation(OpId(found[0], index), found[1], sequences[count - 1]) if found else None

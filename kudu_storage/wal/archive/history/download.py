@@ -2,12 +2,11 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 from bisect import bisect_left
 from collections.abc import Iterator
 
-from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, TIMESTAMP_MAX, from_micros
 from kudu_storage.errors import NotFound
 from kudu_storage.fs.files.layout import segment_sequence
 from kudu_storage.fs.files.scratch import scratch_directory
@@ -47,9 +46,9 @@ def _between(timeline: StoredTimeline, since: int | None, until: int | None) -> 
     sequences, margin = list(timeline.sequences()), from_micros(AHEAD_US_MAX)
     places = range(len(sequences))
 
-    def first_time(place: int) -> float:
+    def first_time(place: int) -> int:
         times = (first_entries(timeline.path_of(sequences[later])).min_timestamp for later in places[place:])
-        return next(filter(None, times), math.inf)
+        return next(filter(None, times), TIMESTAMP_MAX)
 
     with contextlib.suppress(*SPOILT):      # The tool then reads all, and reports the corrupt one.
         first = 0 if since is None else max(bisect_left(places, since - margin, key=first_time) - 1, 0)
