@@ -40,7 +40,8 @@ def upsert(tablet, key, name):
 
 
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
-def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key):
+def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key, monkeypatch):
+    monkeypatch.setattr("kudu_storage.wal.lineage.identity_of", lambda _: "log")     # The copies stand for one log.
     for run in range(3 * OPENINGS_MAX):
         with Log.open(tmp_path / str(run), create=True, auto_gc=True, key=key, archive=tmp_path / "archive") as log:
             log.append(b"ran").wait()
