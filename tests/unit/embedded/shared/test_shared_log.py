@@ -103,6 +103,7 @@ def use_everything(log):
                     lambda: log.append_replicate(replicate(2, 99)), lambda: setattr(log, "term", 1),
                     lambda: log.flush_archive(60)):
         yield outcome_of(refused)
+    yield outcome_of(lambda: log.reset_archive())
     log.close(), asyncio.run(log.aclose())
     yield [outcome_of(act) for act in (lambda: log.append(b"x"), lambda: log.get(11), log.flush, log.close)]
 
