@@ -70,7 +70,8 @@ def test_backups_without_archived_segments_restore_their_own_times(service):
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
 def test_a_backup_stores_only_new_blocks_and_those_that_have_become_corrupt(key):
     shop = Service("tablet", key=key)
-    with Tablet.open("shop", create=schema_of({"id": "int64 key", "v": "binary"}), archive="safe", key=key) as tablet:
+    with Tablet.open("shop", create=schema_of({"id": "int64 key", "v": "binary"}), archive="safe", key=key,
+                     maintenance="manual") as tablet:       # A compaction would make all blocks new.
         for number in range(20):
             tablet.insert({"id": number, "v": os.urandom(50_000)})
         tablet.flush()
