@@ -8,7 +8,10 @@ import datetime
 import re
 import sys
 from collections.abc import Iterable
-from functools import cache
+from contextlib import suppress
+from functools import lru_cache
+from itertools import repeat
+from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
@@ -18,8 +21,7 @@ from kudu_storage.schema.plain_values import is_nan
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
-_TIMES: Final = ("DATE", "UNIXTIME_MICROS")
-_MISSING: Final = ("NoneType", "NaTType", "NAType", "float")
+_EXPORT_ERRORS: Final = (ValueError, TypeError, NotImplementedError, OverflowError)
 _NAMELESS_INDEX: Final = re.compile(r"__index_level_\d+__")
 
 
@@ -38,9 +40,13 @@ def exported(data: Any, method: str = "__arrow_c_stream__") -> object:
         return export()
     except KuduStorageError:
         raise
-    except (ValueError, TypeError, NotImplementedError, OverflowError) as error:
-        refusal = WrongType if isinstance(error, TypeError) else InvalidArgument
-        raise refusal(f"the {type(data).__name__} cannot be read as Arrow data: {error}") from error
+    except _EXPORT_ERRORS as error:
+        raise _unreadable(data, error) from error
+
+
+def _unreadable(data: Any, error: Exception, place: str = "") -> InvalidArgument:
+    refusal = WrongType if isinstance(error, TypeError) else InvalidArgument
+    return refusal(f"the {type(data).__name__} cannot be read as Arrow data: {place}{error}")
 
 
 def with_named_index(data: Any, names: Iterable[str]) -> Any:
@@ -48,8 +54,8 @@ def with_named_index(data: Any, names: Iterable[str]) -> Any:
 
     Every other kind of index is exported as a column anyway.
     """
-    if _is_pandas(data) and type(data.index).__name__ == "RangeIndex" and data.index.name in set(names) \
-            and data.index.name not in data.columns:
+    if _library_of(data.__class__) == "pandas" and type(data.index).__name__ == "RangeIndex" \
+            and data.index.name in set(names) and data.index.name not in data.columns:
         return data.reset_index()
     return data
 
@@ -60,90 +66,92 @@ def source_of(data: Any, schema: Schema) -> Any:
     pandas marks missing values with NaN and exports them to Arrow as NULL. In a column that is not nullable, NaN stays
     a number. Raises InvalidArgument for an index whose name is not a column.
     """
-    if not _is_pandas(data):
-        return _with_polars_objects_converted(data, schema) if type(data).__module__[:7] == "polars." else data
-    data = with_named_index(data, schema.names)
-    if type(data.index).__name__ != "RangeIndex":
-        for name in data.index.names:
-            if name is not None and schema.find(str(name)) is None and name not in data.columns:
-                raise InvalidArgument(f"the DataFrame's index is named {name!r}, but the table has no such column",
-                                      advice="frame.reset_index(drop=True) to leave it out")
-    data = _with_pandas_objects_converted(data, schema)
-    numbers = [column.name for column in schema if column.type.name in ("FLOAT", "DOUBLE") and not column.nullable
-               and column.name in data.columns and type(data.dtypes[column.name]).__module__.startswith("numpy")
-               and data.dtypes[column.name].kind == "f"]
-    return _with_nan(data, numbers) if numbers else data
+    library = _library_of(data.__class__)
+    if library == "pandas":
+        return _pandas_table(data, schema)
+    # polars would export the addresses of Python objects, such as UUIDs, in place of their values.
+    if library == "polars" and (objects := sys.modules["polars"].Object) in set(map(type, data.dtypes)):
+        try:
+            return data.with_columns(_polars_cells(column, data[column.name]).alias(column.name)
+                                     for column in schema if data.schema.get(column.name) == objects)
+        except UnicodeError as error:
+            raise _unreadable(data, error) from error
+    return data
 
 
-def _with_polars_objects_converted(frame: Any, schema: Schema) -> Any:
-    """polars would export the addresses of Python objects, such as UUIDs, in place of their values."""
-    polars = sys.modules["polars"]
-    if not isinstance(frame, polars.DataFrame) or polars.Object not in set(map(type, frame.dtypes)):
-        return frame
-    return frame.with_columns(polars.Series(column.name, _converted(column, frame[column.name].to_list()))
-                              for column in schema if frame.schema.get(column.name) == polars.Object)
+@lru_cache(maxsize=64)
+def _library_of(cls: Any) -> str | None:
+    return next((name for name in ("pandas", "polars")
+                 if issubclass(cls, getattr(sys.modules.get(name), "DataFrame", ()))), None)
 
 
-def _with_pandas_objects_converted(frame: Any, schema: Schema) -> Any:
-    """Convert the columns of Python objects that pyarrow would change or refuse."""
-    columns = {one.name: one for one in schema.columns if not one.type.width_bytes or one.type.name in _TIMES}
-    if not columns:
-        return frame
-    if frame.index.dtype.kind == "O" and (indexed := [
-            name for name in frame.index.names if name in columns and name not in frame.columns]):
-        frame = frame.reset_index(indexed)
-    for place, dtype in enumerate(frame.dtypes.values):
-        if type(dtype).__name__ == "CategoricalDtype":
-            dtype = dtype.categories.dtype
-        if dtype.type is not sys.modules["numpy"].object_ or (column := columns.get(frame.columns[place])) is None:
-            continue
-        if frame.columns.is_unique and _needs_rules(column, values := frame[column.name]):
-            found = _converted(column, [None if is_nan(value) else value for value in values.tolist()])
-            frame = frame.copy(deep=False)
-            frame[column.name] = type(values)(found, index=frame.index, dtype=object)
-    return frame
+def _polars_cells(column: ColumnSchema, objects: Any) -> Any:
+    polars, values = sys.modules["polars"], objects.to_list()
+    kinds = set(map(type, values)) - {NoneType}
+    if kinds != {UUID} or not column.type.is_binary:
+        return polars.Series(values if kinds == {str} and column.type.is_binary else _converted(column, values))
+    cells = polars.Series(list(map(int.to_bytes, map(getattr, values, repeat("int"), repeat(0)), repeat(16))))
+    if column.type.name != "BINARY":
+        cells = cells.bin.encode("hex").str.replace("(.{8})(.{4})(.{4})(.{4})", "${1}-${2}-${3}-${4}-")
+    return polars.when(polars.Series(list(map(bool, values)))).then(cells)
 
 
-def _needs_rules(column: ColumnSchema, values: Any) -> bool:
-    """pyarrow makes structs of dicts, drops nanoseconds, and drops the times of day that follow a date."""
-    is_categorical = hasattr(values.dtype, "categories")
-    objects = (values.dtype.categories if is_categorical else values).values
-    if not len(objects) or type(objects[0]) in (str, bytes):
-        return False
-    kinds = {kind for kind in set(map(type, objects)) if kind.__name__ not in _MISSING}
-    if not column.type.is_binary:
-        return len(kinds) > 1 or sys.modules["pandas"].Timestamp in kinds
-    if kinds == {UUID} and not is_categorical and _pyarrow_infers_uuids():
-        return False
-    return any(issubclass(kind, dict | list | UUID) for kind in kinds)
-
-
-@cache
-def _pyarrow_infers_uuids() -> bool:
+def _pandas_table(frame: Any, schema: Schema) -> Any:
+    """Convert column by column. pandas' own export spends most of its time on metadata that no write needs."""
     import pyarrow
 
-    try:
-        return "arrow.uuid" in str(pyarrow.array([UUID(int=0)]).type)
-    except (ValueError, TypeError):
-        return False
+    index, parts = frame.index, list(frame.items())
+    for level, name in enumerate(index.names):
+        if name is None or name in frame.columns:
+            continue
+        if schema.find(str(name)) is not None:
+            parts.append((name, index.get_level_values(level)))
+        elif type(index).__name__ != "RangeIndex":
+            raise InvalidArgument(f"the DataFrame's index is named {name!r}, but the table has no such column",
+                                  advice="frame.reset_index(drop=True) to leave it out")
+    names, arrays = [name.decode() if isinstance(name, bytes) else str(name) for name, _ in parts], []
+    for name, (_, values) in zip(names, parts, strict=True):
+        position = schema.find(name)
+        try:
+            arrays.append(pyarrow.nulls(len(values)) if position is None else
+                          _pandas_cells(pyarrow, schema.columns[position], values))
+        except _EXPORT_ERRORS as error:
+            place = "" if isinstance(error, InvalidArgument) else f"column {name!r}: "
+            raise _unreadable(frame, error, place) from error
+    return pyarrow.Table.from_arrays(arrays, names)
+
+
+def _pandas_cells(pyarrow: Any, column: ColumnSchema, values: Any) -> Any:
+    """Only the objects that pyarrow changes or refuses are converted in Python."""
+    dtype, numpy = values.dtype, sys.modules["numpy"]
+    if dtype.kind == "f" and isinstance(dtype, numpy.dtype):
+        return pyarrow.array(values.values, from_pandas=column.nullable or column.type.name not in ("FLOAT", "DOUBLE"))
+    if type(dtype).__name__ == "CategoricalDtype" and dtype.categories.inferred_type != "string":
+        dtype = dtype.categories.dtype
+    if dtype.type is not numpy.object_:
+        return pyarrow.array(values, from_pandas=True)
+    objects = numpy.asarray(values.values)
+    with suppress(*_EXPORT_ERRORS):
+        if _is_unchanged(pyarrow.types, cells := pyarrow.array(objects, from_pandas=True), objects):
+            return cells
+    return pyarrow.array(_converted(column, [None if is_nan(value) else value for value in objects]))
+
+
+def _is_unchanged(types: Any, cells: Any, objects: Any) -> bool:
+    """pyarrow makes structs of dicts, drops nanoseconds, and forces all that follows a date or a UUID into its type."""
+    if not (types.is_temporal(cells.type) or hasattr(cells.type, "extension_name")):
+        return not types.is_nested(cells.type)
+    if cells.null_count:
+        objects = objects[cells.is_valid().to_numpy(zero_copy_only=False)]
+    kinds = set(map(type, objects))
+    if kinds - {datetime.datetime} and all(issubclass(kind, datetime.datetime) for kind in kinds):
+        years = set(map(getattr, objects, repeat("year")))      # pyarrow moves a distant Timestamp to about 1970.
+        return datetime.MINYEAR <= min(years) <= max(years) <= datetime.MAXYEAR \
+            and not any(map(getattr, objects, repeat("nanosecond"), repeat(0)))
+    return len(kinds) == 1
 
 
 def _converted(column: ColumnSchema, values: list[Any]) -> list[Any]:
     found = [storable_value(column, value, row) for row, value in enumerate(values)]
     return [value and value.astimezone(datetime.UTC) for value in found] if column.type.name == "UNIXTIME_MICROS" \
         else found
-
-
-def _with_nan(frame: Any, names: Iterable[str]) -> Any:
-    """The frame as a table of pyarrow, in which these columns keep their NaN."""
-    import pyarrow
-
-    table = pyarrow.Table.from_pandas(frame)
-    for name in names:
-        table = table.set_column(table.column_names.index(name), name, pyarrow.array(frame[name].to_numpy()))
-    return table
-
-
-def _is_pandas(data: Any) -> bool:
-    frame = getattr(sys.modules.get("pandas"), "DataFrame", None)
-    return frame is not None and isinstance(data, frame)
