@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Iterator, KeysView, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
-from typing import Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
@@ -28,16 +28,24 @@ class Row(tuple[Any, ...]):
 
     def __getitem__(self, key: Any) -> Any:
         if isinstance(key, str):
-            return tuple.__getitem__(self, self._names[key])
+            return tuple.__getitem__(self, type(self)._names[key])
         return tuple.__getitem__(self, key)
 
     def keys(self) -> KeysView[str]:
         """Return the names of the columns, for `dict(row)` and `**row`. Iteration and `in` see the values."""
-        return self._names.keys()
+        return type(self)._names.keys()
+
+    if not TYPE_CHECKING:       # A type checker would allow any attribute.
+        def __getattribute__(self, name: str) -> Any:
+            # pandas takes whatever has both `keys` and this attribute for a dict, so `frame["a"] = row` would assign
+            # NaN. The operator `in` asks the class, and not the instance.
+            if name == "__contains__":
+                raise AttributeError("a Row hides __contains__; try: the operator `in`")
+            return tuple.__getattribute__(self, name)
 
     def as_dict(self) -> dict[str, Any]:
         """Return the row as a dict keyed by column name."""
-        return dict(zip(self._names, self, strict=True))
+        return dict(zip(type(self)._names, self, strict=True))
 
     def as_object(self, cls: type[_Object]) -> _Object:
         """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
