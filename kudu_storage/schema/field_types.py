@@ -9,9 +9,10 @@ import datetime
 import enum
 import sys
 import typing
-from collections import abc
+from collections import Counter, OrderedDict, abc
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, reduce
+from operator import or_
 from pathlib import PurePath
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, NamedTuple
@@ -37,6 +38,7 @@ class FieldType(NamedTuple):
     parts: tuple[FieldType, ...] = ()
     is_optional: bool = False
     constraints: tuple[Any, ...] = ()       # the metadata of Annotated
+    choices: tuple[Any, ...] = ()           # the values of a Literal
 
     @property
     def is_json(self) -> bool:
@@ -132,7 +134,7 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
     if cls in (Annotated, Final) and arguments:
         return _constrained(type_of(arguments[0], aliases), arguments[1:])
     if cls is Literal:
-        cls, arguments = UnionType, tuple(dict.fromkeys(map(type, arguments)))
+        return type_of(reduce(or_, map(type, arguments)))._replace(choices=arguments)
     parts = tuple(type_of(one, aliases) for one in arguments if one is not Ellipsis)
     if cls in (typing.Union, UnionType):
         # A string is tried first, as pydantic does.
@@ -146,7 +148,8 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
     if cls is tuple or cls in _LISTS:
         return FieldType("list", _LISTS.get(cls, tuple), parts or (ANY,))
     if issubclass(cls, abc.Mapping):
-        return FieldType("dict", dict, parts if len(parts) == 2 else (ANY, ANY))
+        return FieldType("dict", cls if cls in (Counter, OrderedDict) else dict,
+                         parts if len(parts) == 2 else (ANY, ANY))
     if cls.__module__.startswith("pydantic."):
         cls = _VALIDATING.get(cls.__name__, cls)
     return FieldType(_form_of(cls), cls, is_optional=cls is NoneType)

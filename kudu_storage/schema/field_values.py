@@ -21,6 +21,7 @@ from uuid import UUID
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, FieldType, fields_of, is_model
+from kudu_storage.schema.plain_values import plain_value
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -55,7 +56,7 @@ def stored_value(field: Field, value: Any, is_lenient: bool = False) -> Any:
         return value
     try:
         if kind.is_json:
-            return json_text(_to_json(kind, value))
+            return json_text(to_json(kind, value))
         if kind.form == "enum" or (kind.cls is UUID and isinstance(value, str)):
             value = kind.cls(value)
         if isinstance(value, enum.Enum):
@@ -64,41 +65,41 @@ def stored_value(field: Field, value: Any, is_lenient: bool = False) -> Any:
             require_resolved(field.name, kind)
             raise ValueError("it would be read back as text, because the field is not annotated as a dict or a list")
         if kind.form == "text" and not issubclass(kind.cls, _COLUMN_VALUES):
-            return _to_json(kind, value)
+            return to_json(kind, value)
     except _MISFITS as error:
         raise InvalidArgument(f"field {field.name!r} cannot be stored: {error}") from None
     return value
 
 
-def _to_json(kind: FieldType, value: Any) -> Any:
+def to_json(kind: FieldType, value: Any) -> Any:
     if value is None:
         return None
     match kind.form:
         case "plain":
             return _plain(kind, value)
         case "enum":
-            return _to_json(ANY, kind.cls(value).value)
+            return to_json(ANY, kind.cls(value).value)
         case "text" if isinstance(value, datetime.date | datetime.time) and isinstance(value, kind.cls):
             if kind.cls is not datetime.date or not isinstance(value, datetime.datetime):
                 return value.isoformat()
         case "text" if isinstance(value, kind.cls) or kind.cls(str(value)) == value:
             return str(value)
         case "list" if isinstance(value, list | tuple | set | frozenset):
-            found = [_to_json(kind.parts[0], item) for item in value]
+            found = [to_json(kind.parts[0], item) for item in value]
             return sorted(found, key=repr) if isinstance(value, set | frozenset) else found
         case "tuple" if isinstance(value, list | tuple):
-            return [_to_json(part, item) for part, item in zip(kind.parts, value, strict=True)]
+            return [to_json(part, item) for part, item in zip(kind.parts, value, strict=True)]
         case "dict" if isinstance(value, Mapping):
-            return {_key_text(kind.parts[0], key): _to_json(kind.parts[1], item) for key, item in value.items()}
+            return {_key_text(kind.parts[0], key): to_json(kind.parts[1], item) for key, item in value.items()}
         case "object" if type(value) is kind.cls:
-            fields = {field.name: _to_json(field.type, getattr(value, field.name)) for field in fields_of(kind.cls)}
+            fields = {field.name: to_json(field.type, getattr(value, field.name)) for field in fields_of(kind.cls)}
             if getattr(value, "__pydantic_root_model__", False):
                 return fields["root"]
-            return _to_json(ANY, getattr(value, "model_extra", None) or {}) | fields
+            return to_json(ANY, getattr(value, "model_extra", None) or {}) | fields
         case "union":
             for member in kind.parts:
                 with suppress(*_MISFITS):
-                    if _from_json(kind, data := _to_json(member, value)) == value:
+                    if _from_json(kind, data := to_json(member, value)) == value:
                         return data
         case "any":
             with suppress(*_MISFITS):
@@ -114,7 +115,7 @@ def _plain(kind: FieldType, value: Any) -> Any:
 
 
 def _key_text(kind: FieldType, key: Any) -> str:
-    data = _to_json(kind, key)
+    data = to_json(kind, key)
     if _key_of(kind, text := data if isinstance(data, str) else json.dumps(data)) != key:
         raise ValueError(f"its annotation would not restore the key {key!r:.80} from JSON")
     return text
@@ -132,7 +133,7 @@ def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[An
         if (name := next((one for one in (field.name, *field.aliases) if one in names), None)) is not None:
             require_resolved(field.name, field.type)
             cells = map(itemgetter(names.index(name)), rows)
-            convert = _model_reader(field.type) if is_model(cls) else _reader(field.type)
+            convert = _model_reader(field.type) if is_model(cls) else reader_of(field.type)
             columns[field.name] = cells if convert is None else map(partial(_converted, name, convert), cells)
             unused = [one for one in unused if one != name]
         elif field.is_required:
@@ -158,11 +159,11 @@ def _converted(column: str, convert: Callable[[Any], Any], cell: Any) -> Any:
 def _model_reader(kind: FieldType) -> Callable[[Any], Any] | None:
     """A model converts all values by itself, but parses JSON text only for a field of pydantic's type Json."""
     if kind.form == "enum":         # A Literal of an enum's members takes only those.
-        return _reader(kind)
+        return reader_of(kind)
     return json.loads if kind.is_json and all(type(one).__name__ != "Json" for one in kind.constraints) else None
 
 
-def _reader(kind: FieldType) -> Callable[[Any], Any] | None:
+def reader_of(kind: FieldType) -> Callable[[Any], Any] | None:
     if kind.is_json:
         return lambda text: _from_json(kind, json.loads(text))
     if kind.cls is UUID:
@@ -187,17 +188,27 @@ def _from_json(kind: FieldType, data: Any) -> Any:
         case "tuple" if isinstance(data, list):
             return tuple(_from_json(part, item) for part, item in zip(kind.parts, data, strict=True))
         case "dict" if isinstance(data, dict):
-            return {_key_of(kind.parts[0], key): _from_json(kind.parts[1], item) for key, item in data.items()}
+            return kind.cls({_key_of(kind.parts[0], key): _from_json(kind.parts[1], one) for key, one in data.items()})
         case "object" if is_model(kind.cls):
             return _constructor(kind.cls)(data)
         case "object" if isinstance(data, dict):
             return _constructor(kind.cls)({field.name: _from_json(field.type, data[field.name])
                                            for field in fields_of(kind.cls) if field.name in data})
         case "union":
-            for member in kind.parts:
+            for member in sorted(kind.parts, key=partial(_distance, data)) if isinstance(data, dict) else kind.parts:
                 with suppress(*_MISFITS):
                     return _from_json(member, data)
     raise ValueError(f"{data!r:.80} does not match the annotation")
+
+
+def _distance(data: dict[str, Any], member: FieldType) -> tuple[bool, int]:
+    """Rank a union's member: whether one of its Literals rules it out, and how many values it has no field for."""
+    if member.form != "object":
+        return False, 0
+    fields = fields_of(member.cls)
+    return (any(one.type.choices and one.name in data and data[one.name] is not None
+                and data[one.name] not in map(plain_value, one.type.choices) for one in fields),
+            len(data.keys() - {one.name for one in fields}))
 
 
 def _key_of(kind: FieldType, text: str) -> Any:

@@ -118,9 +118,11 @@ def _given_fields(model: Model) -> set[str]:
 
 def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[str, Any]:
     """Return an object's values by column name. With `only`, it has just these fields and the key."""
-    from kudu_storage.schema import field_types, field_values  # Programs without objects start faster this way.
+    from kudu_storage.schema import field_types, field_values, round_trips  # Programs without objects start faster.
 
-    values = {name: value for name, value in (getattr(record, "model_extra", None) or {}).items()
+    written = []
+    values = {name: field_values.stored_value(field_types.Field(name, field_types.ANY, False, None), value)
+              for name, value in (getattr(record, "model_extra", None) or {}).items()
               if only is None or name in only or name in schema.primary_keys()}
     for field in field_types.fields_of(type(record)):
         name = field_values.column_of(field, schema) if field.aliases else field.name
@@ -131,4 +133,8 @@ def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[st
             value = field_values.stored_value(field, getattr(record, field.name), isinstance(record, tuple))
             if value is not None or column is None or not column.auto_incrementing:
                 values[name] = value
+                if column is not None:
+                    written.append((field, column, value))
+    if only != set():
+        round_trips.check_round_trip(record, written)
     return values

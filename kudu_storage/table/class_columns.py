@@ -37,6 +37,8 @@ def _column_type(kind: FieldType) -> str | None:
     if kind.is_json:
         return "string"
     if kind.form == "union":
+        if all(issubclass(part.cls or object, str) for part in kind.parts):
+            return "string"
         return "double" if {part.cls for part in kind.parts} == {int, float} else None
     if kind.form == "enum":
         values = {type(member.value) for member in kind.cls}

@@ -44,6 +44,21 @@ class Tree:
     children: list[Tree] = field(default_factory=list)
 
 
+@dataclass
+class Opened:
+    kind: Literal["opened"] = "opened"
+
+
+@dataclass
+class Closed:
+    kind: Literal["closed"] = "closed"
+
+
+@dataclass
+class ClosedBy(Closed):
+    by: str = ""
+
+
 VALUES = [
     (bool, True, "BOOL"), (NewType("Id", int), 7, "INT64"), (int | float, 0.5, "DOUBLE"), (bytes, b"\xff", "BINARY"),
     (Annotated[str, "text"], "[1]", "STRING"), (Decimal, Decimal("1.25"), "DECIMAL128"), (UUID, ONE, "STRING"),
@@ -54,6 +69,7 @@ VALUES = [
         (dict, {"a": [1, None, {"é": 0.5}]}), (dict[int, Decimal], {1: Decimal("0.10")}), (set[Color], {*Color}),
         (dict[UUID, list[datetime.datetime]], {ONE: [NOON]}), (tuple[int, ...], (1, 2)), (tuple[UUID, str], (ONE, "")),
         (list[str] | str, ["a"]), (list[int] | None, []), (Point | Tree, Tree(ONE, [Tree(ONE)])),
+        (list[Opened | Closed | ClosedBy], [Closed(), ClosedBy(), Opened()]), (Literal["a"] | str, "b"),
         (list[Point | None], [Point(1, NOON.date()), None])])]
 
 
@@ -90,10 +106,45 @@ def test_a_value_that_would_come_back_changed_is_refused(create):
             (dict, {1: 2}), (dict[str, Any], {"a": ONE}), (list, [(1, 2)]), (list[float], [float("nan")]),
             (list[int], ["1"]), (list[UUID | str], [ONE]), (list[datetime.date], [NOON]), (tuple[int, int], (1,)),
             (list[bytes], [b""]), (Tree, Point(1)), (Any, {"a": 1}), ("Unknown", [1]), (Stamp, {"by": ONE}),
-            (dict, "not JSON"), (Color, "green"), (UUID, "not a UUID")]:
+            (dict, "not JSON"), (Color, "green"), (UUID, "not a UUID"), (UUID | str, ONE), (Any, ONE),
+            (collections.OrderedDict, collections.OrderedDict(b=1, a=2))]:
         with pytest.raises(InvalidArgument, match="field 'v'"):
             tablet.insert(make_dataclass("One", [("id", int), ("v", annotation)])(1, value))
     assert tablet.count() == 0
+
+
+@pytest.mark.slow
+def test_a_model_that_a_read_would_change_or_reject_is_refused(pydantic, create):
+    tablet = create({"id": "int64 key", "v": "string"})
+    for annotation, value in [
+            (pydantic.Json[str], '"1"'), (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]),
+            ((str, pydantic.Field("", min_length=1)), None), (pydantic.Base64Str, "WVdKalpBPT0=")]:
+        model = pydantic.create_model("One", id=int, v=annotation)(id=1, **({"v": value} if value else {}))
+        with pytest.raises(InvalidArgument, match="would not be read back"):
+            tablet.insert(model)
+    tablet.insert(model.model_dump())
+    assert tablet.to_objects(type(model)) == [model]
+    tablet.delete(model)
+
+
+@pytest.mark.slow
+def test_a_value_of_a_model_may_take_on_the_type_of_its_field(pydantic, create):
+    class Inner(pydantic.BaseModel, use_enum_values=True):
+        color: Color = Color.RED
+        tags: list[str] = ()
+        _cache: object = pydantic.PrivateAttr(default_factory=object)
+
+    class Outer(Inner):
+        id: UUID = str(ONE)
+        at: datetime.datetime = NOON.replace(tzinfo=None)
+        ratio: float = float("nan")
+        inner: dict[str, list[Inner]]
+
+    tablet = create(Outer, "id")
+    tablet.insert(Outer(inner={"a": [Inner()]}))
+    tablet.update(Outer.model_construct(tags=["a"]))
+    found = tablet.get_object(Outer, ONE)
+    assert (found.at, found.tags, found.inner["a"][0].color) == (NOON, ["a"], 1)
 
 
 def test_defaults_projections_and_fields_outside_the_constructor(create):
@@ -159,6 +210,15 @@ def test_a_row_is_still_a_tuple_whatever_its_columns_are_called(create):
             assert dict(same) == {**same} == {"keys": 1, "count": 1, "_fields": "ab"}
     assert type(tablet.scan().read_all_tuples()[0]) is type(next(iter(tablet.scan()))) is tuple
     assert dict(tablet.scan(columns=["_fields", "count"]).to_rows()) == {"ab": 1}
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_pandas_takes_a_row_for_a_tuple(create):
+    tablet, frame = create({"a": "int64 key", "b": "int64"}), pytest.importorskip("pandas").DataFrame(index=["x", "y"])
+    tablet.insert((1, 2))
+    frame["v"] = row = tablet.get(1)
+    assert frame["v"].tolist() == [1, 2] and frame["v"].replace(row, 0).tolist() == [0, 0] and 2 in row
 
 
 def test_a_row_of_sqlite_is_matched_by_name(create):

@@ -1,0 +1,93 @@
+"""Refuses to write an object that a read would not bring back. Pure.
+
+A read runs a model's validators again, and chooses among the members of a union. No annotation tells what comes of
+that, so a write tries it. One row that a model rejects would otherwise fail every read of the table's objects.
+"""
+from __future__ import annotations
+
+import datetime
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
+
+from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.schema.cell_rules import fitting_value
+from kudu_storage.schema.field_types import Field, FieldType, fields_of
+from kudu_storage.schema.field_values import objects_of, reader_of, stored_value, to_json
+from kudu_storage.schema.plain_values import is_nan, plain_value
+
+if TYPE_CHECKING:
+    from kudu_storage.schema.schema import ColumnSchema
+
+_ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
+
+
+def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, Any]]) -> None:
+    """Take an object's fields with their columns and stored values. Raises InvalidArgument."""
+    cls = type(record)
+    if not (validates := hasattr(cls, "__pydantic_validator__")):
+        written = [one for one in written if one[0].type.form not in ("plain", "text", "unresolved")]
+    if isinstance(record, tuple):       # As in any tuple, a column's own values need not match their annotations.
+        written = [(field, column, value) for field, column, value in written if field.type.form != "any"
+                   and (isinstance(value, UUID) or value is not getattr(record, field.name))]
+    cells = dict(getattr(record, "model_extra", None) or {})
+    cells.update((field.name, _cell(column, value)) for field, column, value in written)
+    if not cells or (validates and any(one.is_required and one.name not in cells for one in fields_of(cls))):
+        return
+    try:
+        made = objects_of(cls, list(cells), [tuple(cells.values())])[0] if validates else None
+        for field, column, _ in written:
+            given, found = getattr(record, field.name), cells[field.name]
+            if validates:
+                found = getattr(made, field.name)
+            elif found is not None and (read := reader_of(field.type)) is not None:
+                found = read(found)
+            if not _is_same_field(field, column, given, found):
+                raise ValueError(f"field {field.name!r} would change from {given!r:.80} to {found!r:.80}")
+    except Unsupported:             # This version of pydantic can only be written.
+        return
+    except Exception as error:      # A validator may raise anything.
+        raise InvalidArgument(f"this {cls.__name__} would not be read back: {error}", advice=_ADVICE) from error
+
+
+def _cell(column: ColumnSchema, value: Any) -> Any:
+    """Return what a read gives. The write itself reports a value that does not fit its column."""
+    try:
+        return fitting_value(column, value)
+    except InvalidArgument:
+        return value
+
+
+def _is_same_field(field: Field, column: ColumnSchema, given: Any, found: Any) -> bool:
+    if given is found or (is_nan(given) and is_nan(found)):
+        return True
+    if field.type.is_json:
+        return _is_same(field.type, given, found)
+    if found is None:
+        return field.type.form != "enum" and plain_value(given) is None
+    if field.type.form in ("union", "any") and not isinstance(plain_value(given), datetime.datetime | float):
+        return bool(given == found)
+    return bool(_cell(column, stored_value(field, given)) == _cell(column, stored_value(field, found)))
+
+
+def _is_same(kind: FieldType, given: Any, found: Any) -> bool:
+    """Compare values within JSON. One may take on its annotation's type, as a tuple that was given for a list does."""
+    if given is found or given == found:
+        return True
+    if given is None or found is None:
+        return False
+    match kind.form:
+        case "object":
+            return all(_is_same(one.type, getattr(given, one.name), getattr(found, one.name))
+                       for one in fields_of(kind.cls))
+        case "list" | "tuple" if isinstance(given, Sequence) and isinstance(found, Sequence):
+            parts = kind.parts * len(given) if kind.form == "list" else kind.parts
+            return len(given) == len(found) and all(map(_is_same, parts, given, found))
+        case "list":
+            return len(given) == len(found) and set(given) == set(found)
+        case "dict" if isinstance(found, Mapping) and kind.cls is not OrderedDict:
+            return set(given) == set(found) and all(_is_same(kind.parts[1], given[key], found[key]) for key in given)
+        case "enum" | "text":
+            return bool(to_json(kind, given) == to_json(kind, found))
+    return False
