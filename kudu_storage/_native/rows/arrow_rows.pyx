@@ -6,7 +6,8 @@
      the type of a column without values: pandas takes an empty column of a CSV file for doubles.
  A4  Inserts leave the auto-incrementing column to the servers, also when the stream has it.
  A5  Cells that schema/cell_rules.V2 refuses pass as the keys of updates and deletes, and in a column that a scan has
-     marked, so that copies and restores are exact. Another library may keep the mark on new values, so its streams warn.
+     marked, so that copies and restores are exact. Another library may keep the mark on new values, so its streams
+     and all files warn.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -226,7 +227,8 @@ cdef class ArrowRows:
             return True
         if not self.fields[i].is_copy_for(column.type.name):
             return False
-        if not type(self.source).__module__.startswith("kudu_storage."):
+        module = type(self.source).__module__
+        if not module.startswith("kudu_storage.") or module.startswith("kudu_storage.row_files."):
             warn_of_unreadable(column)
         return True
 
