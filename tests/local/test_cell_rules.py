@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime
 import json
 import pickle
@@ -9,7 +10,7 @@ import uuid
 from decimal import Decimal
 from itertools import count
 
-import pyarrow
+import pyarrow.parquet
 import pytest
 from support.commands import run_ours
 from support.tablet.stored_cells import as_scanned
@@ -21,6 +22,7 @@ from kudu_storage import Tablet, schema_of
 from kudu_storage.changes import Upserted
 from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument, RowNotFound
+from kudu_storage.query.dml.uuids import report_uuid_as_text
 from kudu_storage.row_files import ReadOptions, open_rows
 
 pytestmark = [pytest.mark.simulated_servers, pytest.mark.filterwarnings("error:column '")]
@@ -92,20 +94,26 @@ def test_equal_json_values_are_equal_cells(new_table):
 
 @pytest.mark.slow
 @pytest.mark.frames
-def test_frames_and_sql_store_uuids_as_rows_do(new_table):
+def test_frames_store_uuids_as_rows_do_and_sql_stores_their_text(new_table, caplog):
     pandas, polars, _ = map(pytest.importorskip, ("pandas", "polars", "duckdb"))
     table, cells = new_table({"k": "string key", "v": "binary"}), {"k": [ID], "v": [ID]}
     frames = [pandas.DataFrame(cells), pandas.DataFrame(cells).astype("category"),
-              pandas.DataFrame(cells).set_index("k"), polars.DataFrame(cells)]
+              pandas.DataFrame(cells).set_index("k"), polars.DataFrame(cells),
+              type("Derived", (polars.DataFrame,), {})(cells)]
     for frame in frames:
         table.insert_arrow(frame, on_error="raise")
         table.delete(str(ID), expect={"v": ID.bytes})
     assert frames[0].to_dict("list") == cells
+    table.insert_arrow(polars.DataFrame({"k": [str(ID), "null"], "v": [ID, None]}), on_error="raise")
+    assert dict(table.to_rows()) == {str(ID): ID.bytes, "null": None}
+    report_uuid_as_text.cache_clear()
+    text = str(ID).encode()
     for as_binary in (False, True):
         sql(table, "UPSERT INTO {} VALUES ($1, $1), ('text', $2), ('null', NULL::UUID)", params=[ID, str(ID)],
             strings_as_binary=as_binary)
-        assert dict(table.scanner().read_all_tuples()) == {str(ID): ID.bytes, "text": str(ID).encode(), "null": None}
-    sql(table, "UPDATE {} SET v = ?", params=[ID])
+        assert dict(table.scanner().read_all_tuples()) == {str(ID): text, "text": text, "null": None}
+    assert caplog.text.count("36 characters") == 1
+    sql(table, "UPDATE {} SET v = ?::BLOB", params=[ID])
     assert table.scan(table["v"] == ID).count() == 3
 
 
@@ -115,6 +123,18 @@ def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
     table = new_table({"k": "timestamp key"})
     table.insert_arrow(pytest.importorskip("pandas").DataFrame({"k": [NOON.date(), NOON]}), on_error="raise")
     assert table.contains(NOON) and table.contains(NOON.date())
+
+
+@pytest.mark.frames
+@pytest.mark.slow
+def test_the_first_object_of_a_pandas_column_does_not_decide_about_the_others(new_table):
+    pandas, table = pytest.importorskip("pandas"), new_table({"k": "int8 key", "v": "string", "at": "timestamp"})
+    for values in (["a", ID], [ID, "sixteen letters."], ["a", [1]]):
+        table.upsert_arrow(pandas.DataFrame({"k": [1, 2], "v": values}), on_error="raise")
+        assert [table.get(key)["v"] for key in (1, 2)] == list(map(str, values))
+    for other in (1773489600.5, pandas.Timestamp(1001)):
+        with pytest.raises(InvalidArgument, match="row 1"):
+            table.upsert_arrow(pandas.DataFrame({"k": [1, 2], "at": pandas.Series([NOON, other], dtype=object)}))
 
 
 @pytest.mark.slow
@@ -205,13 +225,16 @@ def test_an_old_row_is_read_repaired_and_deleted(new_table):
 
 @pytest.mark.slow
 @pytest.mark.frames
-def test_an_old_row_passes_through_frames_and_sql(new_table):
+def test_an_old_row_passes_through_frames_and_sql(new_table, tmp_path):
     pytest.importorskip("pandas"), pytest.importorskip("duckdb")
     table, copy = with_old_row(new_table(OLD_TYPES)), new_table({"day": "date key", "ends": "timestamp"})
     times = table.scan(columns=["day", "ends"]).to_arrow()
     copy.insert_arrow(times, on_error="raise")
     with pytest.warns(UserWarning, match="outside the years"):
         copy.upsert_arrow(pyarrow.table(times), on_error="raise")
+    pyarrow.parquet.write_table(pyarrow.table(times), path := tmp_path / "times.parquet")
+    with pytest.warns(UserWarning, match="outside the years"), open_rows(path, copy.schema) as rows:
+        copy.upsert_arrow(rows, on_error="raise")
     assert copy.to_dicts() == times.to_dicts() and len(copy.scanner().to_pandas()) == 1
     for check_first in (False, True):
         sql(table, "UPDATE {} SET note = note || name", strings_as_binary=True, check_first=check_first)
@@ -226,7 +249,8 @@ def test_an_old_row_is_copied_exported_and_restored(client, tmp_path):
     for verb, *arguments in (("copy", name, masters, "--dst_table=copied"),
                              ("export", name, f"--out={path}", "--strings-as-binary"), ("import", imported, str(path)),
                              ("backup", name, str(tmp_path / "b"))):
-        ended = run_ours("table", verb, masters, *arguments)
+        with pytest.warns(UserWarning, match="is given") if verb == "import" else contextlib.nullcontext():
+            ended = run_ours("table", verb, masters, *arguments)
         assert ended.returncode == 0, ended
     assert run_ours("table", "restore", str(tmp_path / "b"), masters, "--new_table_name=restored").returncode == 0
     assert [client.table(other).to_dicts() for other in ("copied", imported, "restored")] == [[OLD_ROW]] * 3

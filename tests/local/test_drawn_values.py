@@ -127,7 +127,11 @@ class Trial:
             if pyarrow.types.is_decimal256(kind) or str(kind).startswith("timestamp[ns, ") or (
                     self.kind in ("float", "double") and value is row["v"] and not pyarrow.types.is_floating(kind)):
                 raise NoSuchPath
-        await self.sql(f"UPSERT INTO {{}} ({', '.join(row)}) FROM read_parquet(?)", str(self.file_of(row)))
+        # Without the cast, SQL stores the text of a UUID.
+        cells = [name + "::BLOB" * (self.kind == "binary" and arrow_of(value).type == pyarrow.uuid())
+                 for name, value in row.items()]
+        await self.sql(f"UPSERT INTO {{}} ({', '.join(row)}) SELECT {', '.join(cells)} FROM read_parquet(?)",
+                       str(self.file_of(row)))
 
     # -- paths
     async def write_cell(self, value, meaning, write):
