@@ -42,8 +42,36 @@ def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor |
                                 arguments, loop)
 
 
+def in_thread_anyway(function: Callable[[], _T], *, executor: Executor, loop: AbstractEventLoop) -> Future[_T]:
+    """Like `in_thread()`, but the function begins even if the future is cancelled. It is cheaper than a shield."""
+    def run() -> None:
+        try:
+            outcome[:] = function(), None
+        except BaseException as error:
+            outcome[:] = None, error
+        try:
+            loop.call_soon_threadsafe(settle)
+        except RuntimeError:        # The loop was closed meanwhile.
+            outcome.clear()
+
+    def settle() -> None:
+        error, result, future = outcome.pop(), outcome.pop(), waiting.pop()     # An error refers to run()'s frame.
+        if future.done():
+            return
+        if error is None:
+            future.set_result(result)
+        else:       # A future refuses StopIteration.
+            future.set_exception(RuntimeError(repr(error)) if isinstance(error, StopIteration) else error)
+
+    outcome: list[Any] = []
+    waiting: list[Future[_T]] = [loop.create_future()]
+    executor.submit(contextvars.copy_context().run, run)
+    return waiting[0]
+
+
 def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
-                 is_given_up: Callable[[], bool] | None = None) -> Future[_T]:
+                 is_given_up: Callable[[], bool] | None = None,
+                 start: Callable[..., Future[Any]] = in_thread) -> Future[_T]:
     """Like `in_thread()`, but the function's waits end once no task can get its result (common/time_limits.py).
 
     Args:
@@ -61,7 +89,7 @@ def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executo
 
     loop = running_loop()
     reference: weakref.ref[Future[_T]] | None = None        # The future's error refers to the thread's frames.
-    future = in_thread(run, executor=executor, loop=loop)
+    future = start(run, executor=executor, loop=loop)
     reference = weakref.ref(future)
     return future
 

@@ -286,7 +286,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         return self._queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
-        return await write_stream(self.client.cluster, self.info, data, op, self._queue.note_progress,
+        return await write_stream(self.client.cluster, self.info, data, op, self._queue,
                                   timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:

@@ -5,9 +5,8 @@
  F3  Rows reach each tablet in the order of the stream, so the last row with a key wins.
  F4  The synchronous client reads a frame in the calling thread, outside of its event loop. So the frame may come from a
      scan of the same client, and may take any time to produce.
- F5  A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, but waits
-     for them, so that no later write overtakes its batches. A batch that another thread is still encoding belongs to
-     that thread alone.
+ F5  A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, and its
+     table's later writes wait for them. A batch that another thread is still encoding belongs to that thread alone.
 """
 from __future__ import annotations
 
@@ -31,6 +30,7 @@ from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError,
 from kudu_storage.schema.frames import source_of
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.write_queue import WriteQueue
 
 _Result = TypeVar("_Result")
 BATCH_BYTES: Final = WRITE_BYTES_MAX
@@ -72,17 +72,19 @@ class _Stream:
         while self._sent:
             await self._await_responses(asyncio.ALL_COMPLETED)
 
-    async def give_up(self) -> None:
-        """Send and retry nothing more, and wait for the RPCs that are in flight."""
+    def give_up(self, queue: WriteQueue) -> None:
+        """Send and retry nothing more, and leave the RPCs that are in flight to the queue."""
         self._is_given_up = True
-        await asyncio.gather(*self._sent, return_exceptions=True)
+        while self._sent:
+            queue.hold_until(self._sent.pop())
 
     async def end(self) -> None:
         """Stop waiting for responses."""
         self._over.set()
         for task in self._sent:
             task.cancel()
-        await asyncio.gather(*self._sent, return_exceptions=True)
+        if self._sent:
+            await asyncio.gather(*self._sent, return_exceptions=True)
 
     async def ended(self) -> None:
         """Wait until end() was called."""
@@ -130,11 +132,11 @@ def _kind_of(name: str) -> int:
     return int(KINDS[name])
 
 
-async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, progress: Callable[[], None], *,
+async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, queue: WriteQueue, *,
                        timeout_s: float, error_limit: int) -> WriteReport:
     """Write one operation of `kind` for each row of a frame or Arrow stream. A worker thread encodes them.
 
-    `progress` is called after each batch.
+    Call it within a turn of the queue.
 
     Raises:
         InvalidArgument: no Arrow stream, columns or values that do not fit; rows before the value are written.
@@ -143,21 +145,21 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
     operation, schema = _kind_of(kind), table.client_schema
     rows = ArrowRows(source_of(data, schema), RowBatch(schema), operation)
     stream = _Stream(cluster, table, operation, timeout_s, error_limit)
-    more = True
+    more, fill = True, queue.filler_of(data)
     failure: Exception | None = None
     try:
         while more and stream.lost is None:
             batch = RowBatch(schema)
             try:
-                more = await in_thread(rows.fill, batch, BATCH_BYTES, WRITE_ROWS_MAX)
+                more = await in_thread(fill, rows, batch, BATCH_BYTES, WRITE_ROWS_MAX)
             except Exception as error:          # what came before a value that does not fit is written, too
                 more, failure = False, error
             if batch.count:
                 await stream.put(batch)
-                progress()
+                queue.note_progress()
         await stream.finish()
     except asyncio.CancelledError:
-        await stream.give_up()
+        stream.give_up(queue)
         raise
     finally:
         await stream.end()

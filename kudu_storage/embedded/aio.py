@@ -264,11 +264,12 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
             return is_given_up()
 
         def write() -> WriteReport:
-            report = self.blocking._write_arrow(data, op, timeout, error_limit, before_batch)
+            report = self.blocking._write_arrow(data, op, timeout, error_limit, is_cancelled=before_batch, fill=fill)
             require_wanted()        # The report of a frame that was cut short must reach no caller.
             return report
 
         queue = self._write_queue()
+        fill = queue.filler_of(data)
         return await self._threads.get().write(write, seconds(timeout))
 
 

@@ -13,8 +13,7 @@ from collections.abc import Callable
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final, TypeVar
 
-from kudu_storage.background.blocking import withdrawable
-from kudu_storage.background.tasks import shielded
+from kudu_storage.background.blocking import in_thread_anyway, withdrawable
 from kudu_storage.common import time_limits
 from kudu_storage.errors import WaitTimeout
 
@@ -54,15 +53,15 @@ class Threads:
         earlier = [ended for ended, is_abandoned in self._writes.copy().items() if is_abandoned()]
         self._writes[has_ended] = is_unwanted
         try:
-            running = withdrawable(run, executor=executor or self.writers, is_given_up=is_unwanted)
+            running = withdrawable(run, executor=executor or self.writers, is_given_up=is_unwanted,
+                                   start=in_thread_anyway)
         except BaseException:
             self._writes.pop(has_ended, None)
             raise
         try:
-            return await shielded(running)
+            return await running
         except asyncio.CancelledError:
             is_cancelled = True
-            running.add_done_callback(lambda done: done.cancelled() or done.exception())    # No caller gets its error.
             raise
 
 

@@ -577,10 +577,10 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         return {}
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int,
-                     is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
+                     **hooks: Callable[..., bool]) -> WriteReport:
         return write_arrow(self._writer(), data, text(op, "op", '"upsert", "insert" and the like'),
                            timeout=seconds(timeout), error_limit=bounded(error_limit, "the number of errors to keep"),
-                           is_cancelled=is_cancelled)
+                           **hooks)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
         return self.scan(change.predicates, change.key_names)

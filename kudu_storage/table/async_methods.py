@@ -160,7 +160,7 @@ class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
 class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
     """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
 
-    All writes take effect in the order of their calls, whenever they are awaited (write_queue.py).
+    All writes take effect in the order of their calls, with the exceptions that write_queue.py names.
     """
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:

@@ -6,29 +6,30 @@ concurrent tasks share their round trips and syncs. A write of several steps, su
  F1  Each row's future is set exactly once: to None or an increment's sums, the row's error, or that of its request.
  F2  Each write takes its place at its call, and begins when all earlier ones have ended, also if they were given up.
  F3  A write that has timed out or was cancelled before it began is dropped. One that has begun is told to stop.
- F4  A turn begins only once its coroutine runs or a later write waits for it. Closing the coroutine gives it up.
+ F4  A turn runs in the task that awaits it, so a coroutine that is never awaited writes nothing. One that has not
+     started when it is due loses its place, and takes a new one when it starts.
+ F5  A stream whose source takes SOURCE_PATIENCE_S for a batch goes on beside the later writes, because that source may
+     be waiting for one of them.
 """
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import contextvars
 import copy
 import itertools
 import time
-import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
+from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.background.blocking import wrap_future
-from kudu_storage.background.tasks import start_task
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.process.event_loop import current_loop, running_loop
+from kudu_storage.process.event_loop import running_loop
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.row_writes import Operations, Outcomes
@@ -37,6 +38,9 @@ _T = TypeVar("_T")
 Work = Callable[[], Coroutine[Any, Any, _T]]
 # Rows beyond it wait for a later request.
 BATCH_BYTES_MAX: Final = 4 * MIB
+SOURCE_PATIENCE_S: Final = 2.0
+# Each gather(), create_task() or wait_for() around a coroutine delays its start by one iteration of the event loop.
+_START_ITERATIONS: Final = 8
 _is_done: Final = asyncio.Future.done
 
 
@@ -51,73 +55,64 @@ class _Request(NamedTuple):
         return all(map(_is_done, self.futures))
 
 
-class _Turn(Generic[_T]):
-    """`work` is emptied when the turn begins, or when another event loop takes it over."""
+class _Turn:
+    """A place in the queue, which is left when `ended` is done."""
 
-    def __init__(self, queue: WriteQueue, work: Work[_T], coroutine: Coroutine[Any, Any, _T] | None) -> None:
-        self.queue, self.work = queue, [work]
-        self.future: asyncio.Future[_T] = queue.loop.create_future()
-        self.futures = [self.future]
-        self.context = contextvars.copy_context()
-        self.unstarted: weakref.ref[Any] | None = None if coroutine is None else weakref.ref(coroutine)
-        self.place = queue.add(self)
+    admitted: asyncio.Future[None] | None = None    # None unless its task has had to wait
+    reading_since: float | None = None              # The thread that reads its stream writes it.
 
-    def is_given_up(self) -> bool:
-        return self.future.done() or (
-            self.unstarted is not None and ((coroutine := self.unstarted()) is None or coroutine.cr_frame is None))
+    def __init__(self, queue: WriteQueue) -> None:
+        self.queue = queue
+        self.ended: asyncio.Future[None] = queue.loop.create_future()
+        self.futures = [self.ended]
+        queue._waiting.append(self)
+        queue._open = None
 
-    def take_work(self) -> Work[_T] | None:
+    def leave(self) -> None:
+        if self.queue._holder is self:
+            self.queue._holder = None
+        # A task that is destroyed after its loop can no longer wake the sender.
+        if not self.ended.done() and (self.queue._sender is None or not self.queue.loop.is_closed()):
+            self.ended.set_result(None)
+
+    def fill(self, rows: ArrowRows, batch: RowBatch, *limits: int) -> bool:
+        self.reading_since = time.monotonic()
         try:
-            return self.work.pop()
-        except IndexError:
-            return None
-
-    async def outcome(self, timeout_s: float | None) -> _T:
-        """The timeout is one for each batch, so it does not expire while the batches of earlier writes complete."""
-        timer: asyncio.TimerHandle | None
-
-        def expire(timeout_s: float) -> None:
-            nonlocal timer
-            if not self.work:
-                return
-            if (left_s := queue.progressed_at + timeout_s - time.monotonic()) > 0:
-                timer = queue.loop.call_later(left_s, expire, timeout_s)
-            else:
-                _settle(self.future, queue.timed_out(timeout_s))
-
-        queue, self.unstarted, self.context = self.queue, None, contextvars.copy_context()
-        queue.send_up_to(self.place)
-        timer = None if timeout_s is None else queue.loop.call_later(timeout_s, expire, timeout_s)
-        try:
-            return await self.future
+            return rows.fill(batch, *limits)
         finally:
-            self.work.clear()       # It may hold a large frame.
-            if timer is not None:
-                timer.cancel()
+            self.reading_since = None
 
 
 def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
             timeout: Duration | None) -> Coroutine[Any, Any, _T]:
-    """Give the work a place in the running loop's queue, and return a coroutine for its outcome, which has all errors.
+    """Give the work a place in the running loop's queue, and return a coroutine that does it, and has all errors.
 
     A coroutine that is created outside of the event loop that runs it gets its place when it starts.
     """
-    async def write() -> _T:
-        timeout_s, loop = seconds(timeout), running_loop()
-        if turn is not None and turn.queue.loop is loop:
-            return await turn.outcome(timeout_s)
-        if turn is None or turn.take_work() is not None:
-            return await _Turn(queue_of_loop(), work, None).outcome(timeout_s)
-        if turn.future.done():
-            return turn.future.result()
-        return await wrap_future(asyncio.run_coroutine_threadsafe(turn.outcome(None), turn.queue.loop))
+    try:
+        turn = None if asyncio._get_running_loop() is None else _Turn(queue_of_loop())
+    except KuduStorageError:        # The coroutine asks for the queue again, and raises it then.
+        turn = None
+    return _write_in_turn(turn, queue_of_loop, work, timeout)
 
-    turn: _Turn[_T] | None = None
-    coroutine = write()
-    if current_loop() is not None:
-        with contextlib.suppress(KuduStorageError):     # The coroutine asks for the queue again, and raises it then.
-            turn = _Turn(queue_of_loop(), work, coroutine)
-    return coroutine
+
+async def _write_in_turn(turn: _Turn | None, queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
+                         timeout: Duration | None) -> _T:
+    loop = asyncio._get_running_loop() or running_loop()
+    if turn is None or turn.queue.loop is not loop or turn.ended.done():
+        turn = _Turn(queue_of_loop())
+    queue = turn.queue
+    try:
+        if queue._sender is None and queue._holder is None and not queue._given_up and queue._waiting[0] is turn:
+            queue._waiting.popleft()
+            queue._holder = turn
+        else:
+            await queue._admission(turn, seconds(timeout))
+        result = await work()
+        queue.progressed_at = time.monotonic()
+        return result
+    finally:
+        turn.leave()
 
 
 class WriteQueue:
@@ -135,10 +130,11 @@ class WriteQueue:
         self._new_batch, self._send, self.timed_out = new_batch, send, timed_out
         self.loop = asyncio.get_running_loop()
         self.progressed_at = 0.0
-        self._waiting: deque[_Request | _Turn[Any]] = deque()
-        self._running: list[asyncio.Future[Any]] = []       # the futures of the write that has begun
+        self._waiting: deque[_Request | _Turn] = deque()
+        self._running: list[asyncio.Future[Any]] = []       # the futures of the request that has begun
         self._open: _Request | None = None                  # the last one that waits, if it can take more rows
-        self._added_count = self._wanted_count = self._begun_count = 0
+        self._holder: _Turn | None = None                   # the turn that has begun
+        self._given_up: set[asyncio.Future[Any]] = set()    # the requests that turns have left in flight
         self._sender: asyncio.Task[None] | None = None
 
     def write(self, operation: WriteOperation, timeout_s: float | None) -> asyncio.Future[Any]:
@@ -152,24 +148,36 @@ class WriteQueue:
 
     def write_alone(self, operations: Operations, timeout_s: float | None) -> asyncio.Future[Any]:
         """Queue a request that has one outcome: that of a single operation, or of an atomic batch."""
-        self.send_up_to(self.add(request := _Request(operations, [], [], timeout_s)))
+        self._waiting.append(request := _Request(operations, [], [], timeout_s))
+        self._start_sender()
         self._open = None if operations.is_atomic else request
         return self._new_future(request)
 
     async def send(self, operations: Operations, timeout_s: float | None) -> Outcomes:
-        """Write one request within a turn. If that is cancelled, the request ends first (F2)."""
+        """Write one request within a turn."""
         async def send() -> Outcomes:
-            return await self._send(operations, timeout_s, given_up.done)
+            return await self._send(operations, timeout_s, turn.ended.done)
 
-        given_up, sending = self._running[0], start_task(send(), self.loop, name="write rows")
+        assert self._holder is not None
+        turn, sending = self._holder, start_task(send(), self.loop, name="write rows")
         try:
-            await asyncio.wait([sending])
+            outcomes = await shielded(sending)
         except asyncio.CancelledError:
-            await asyncio.gather(sending, return_exceptions=True)
+            self.hold_until(sending)
             raise
-        outcomes = sending.result()
         self.note_progress()
         return outcomes
+
+    def hold_until(self, request: asyncio.Future[Any]) -> None:
+        """Let the later writes wait for a request whose turn was cancelled (F2). No caller gets its error."""
+        self._given_up.add(request)
+        request.add_done_callback(self._given_up.discard)
+        request.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+    def filler_of(self, data: object) -> Callable[..., bool]:
+        """Return the `ArrowRows.fill` for the present turn's frame or stream (F5)."""
+        is_independent = hasattr(type(data), "__len__") or isinstance(data, ArrowStream)
+        return ArrowRows.fill if is_independent or self._holder is None else self._holder.fill
 
     def note_progress(self) -> None:
         """Record that a batch was written. Any thread may call it."""
@@ -177,25 +185,37 @@ class WriteQueue:
 
     async def flush(self) -> None:
         """Wait until all queued writes have their outcomes, or are given up."""
-        while True:
-            self.send_up_to(self._added_count)
-            futures = itertools.chain(self._running, *(write.futures for write in self._waiting))
-            if not (pending := list(itertools.filterfalse(_is_done, futures))):
-                return
+        while pending := self._pending():
+            self._start_sender()
             await asyncio.wait(pending)
 
-    def add(self, write: _Request | _Turn[Any]) -> int:
-        """Return the write's place, for `send_up_to()`."""
-        self._waiting.append(write)
-        self._open = None
-        self._added_count += 1
-        return self._added_count
+    def _pending(self) -> list[asyncio.Future[Any]]:
+        futures = itertools.chain(self._running, *(write.futures for write in (self._holder, *self._waiting) if write))
+        return list(itertools.filterfalse(_is_done, futures))
 
-    def send_up_to(self, place: int) -> None:
-        if place > self._wanted_count:
-            self._wanted_count = place
-        if self._begun_count < self._wanted_count and (self._sender is None or self._sender.done()):
+    def _start_sender(self) -> None:
+        if self._sender is None or self._sender.done():
             self._sender = start_task(self._send_all(), self.loop, name="write rows")
+
+    async def _admission(self, turn: _Turn, timeout_s: float | None) -> None:
+        """The timeout is one for each batch, so it does not expire while the batches of earlier writes complete."""
+        timer: asyncio.TimerHandle | None
+
+        def expire(timeout_s: float) -> None:
+            nonlocal timer
+            if (left_s := self.progressed_at + timeout_s - time.monotonic()) > 0:
+                timer = self.loop.call_later(left_s, expire, timeout_s)
+            else:
+                _settle(admitted, self.timed_out(timeout_s))
+
+        admitted = turn.admitted = self.loop.create_future()
+        self._start_sender()
+        timer = None if timeout_s is None else self.loop.call_later(timeout_s, expire, timeout_s)
+        try:
+            await admitted
+        finally:
+            if timer is not None:
+                timer.cancel()
 
     def _new_future(self, request: _Request) -> asyncio.Future[Any]:
         request.futures.append(future := self.loop.create_future())
@@ -207,16 +227,21 @@ class WriteQueue:
 
     async def _send_all(self) -> None:
         try:
-            while self._begun_count < self._wanted_count:
-                write = self._waiting.popleft()
-                self._begun_count += 1
+            while self._waiting or self._holder is not None:
+                if self._holder is not None:
+                    await self._await_turn(self._holder)
+                    continue
+                if self._given_up:
+                    await asyncio.wait(self._given_up)
+                    continue
+                if isinstance(write := self._waiting[0], _Turn):
+                    await self._admit(write)
+                    continue
+                self._waiting.popleft()
                 self._running = write.futures
                 if write is self._open:
                     self._open = None
                 try:
-                    if isinstance(write, _Turn):
-                        await self._run(write)
-                        continue
                     if any(map(_is_done, write.futures)):
                         if write.is_given_up():
                             continue
@@ -232,34 +257,33 @@ class WriteQueue:
         except BaseException:       # The loop ends.
             for future in itertools.chain(self._running, *(write.futures for write in self._waiting)):
                 future.cancel()
+            for write in self._waiting:
+                if isinstance(write, _Turn) and write.admitted is not None:
+                    write.admitted.cancel()
             self._waiting.clear()
-            self._open, self._begun_count = None, self._added_count
+            self._open = None
             raise
         finally:
             self._sender, self._running = None, []
 
-    async def _run(self, turn: _Turn[Any]) -> None:
-        if turn.unstarted is not None:
-            await asyncio.sleep(0)      # Its task may have been cancelled before its first step.
-        future = turn.future
-        if turn.is_given_up() or (work := turn.take_work()) is None:
-            future.cancel()
-            return
-        task = turn.context.run(start_task, work(), self.loop, name="write in turn")
-        future.add_done_callback(task.cancel)
-        try:
-            result = await task
-        except asyncio.CancelledError:
-            future.cancel()
-        except Exception as error:
-            if not future.done():
-                future.set_exception(error)
+    async def _admit(self, turn: _Turn) -> None:
+        """Remove the first turn from the queue, and let it begin if its task waits for that (F4)."""
+        for _ in range(_START_ITERATIONS):
+            if turn.admitted is None:
+                await asyncio.sleep(0)
+        self._waiting.popleft()
+        if turn.admitted is None or turn.admitted.done():
+            turn.leave()
         else:
-            future.remove_done_callback(task.cancel)
-            self.note_progress()
-            _settle(future, result)
-        if self._sender is not None and self._sender.cancelling():      # The task may have ended otherwise.
-            raise asyncio.CancelledError
+            self._holder = turn
+            turn.admitted.set_result(None)
+
+    async def _await_turn(self, turn: _Turn) -> None:
+        reading_s = 0 if (since := turn.reading_since) is None else time.monotonic() - since
+        if reading_s >= SOURCE_PATIENCE_S:
+            turn.leave()        # F5
+        else:
+            await asyncio.wait(turn.futures, timeout=SOURCE_PATIENCE_S - reading_s)
 
 
 def _takes(request: _Request, operation: WriteOperation, timeout_s: float | None) -> bool:

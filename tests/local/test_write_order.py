@@ -6,6 +6,7 @@ import contextlib
 import contextvars
 import inspect
 import itertools
+import queue
 import threading
 
 import pyarrow
@@ -17,6 +18,7 @@ from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument, RowExists
+from kudu_storage.table import write_queue
 
 pytestmark = pytest.mark.simulated_servers
 SCHEMA = schema_of({"id": "int64 key", "n": "int64", "data": "binary"})
@@ -36,7 +38,8 @@ def cluster():
 
 
 @pytest.fixture(params=["tablet", "guest", "cluster"])
-def opened(request, tmp_path):
+def opened(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(write_queue, "SOURCE_PATIENCE_S", WAIT_S)
     masters = request.getfixturevalue("cluster").master_addresses if request.param == "cluster" else None
 
     @contextlib.asynccontextmanager
@@ -87,12 +90,50 @@ async def test_the_later_call_wins_whichever_is_awaited_first(opened):
         for first, second in itertools.product(WRITES.values(), repeat=2):
             await asyncio.gather(first(table, 1), second(table, 2))
             assert await stored(table) == 2
-            earlier = first(table, 3)
+            earlier = asyncio.ensure_future(first(table, 3))
             await second(table, 4)
             await earlier
             assert await stored(table) == 4
         assert await asyncio.gather(table.insert({"id": 2}), table.delete_where(table["id"] >= 2),
                                     table.insert({"id": 2})) == [None, 1, None]
+
+
+@in_loop
+async def test_a_coroutine_writes_nothing_until_it_is_awaited(opened):
+    async with opened() as table:
+        never, later = table.delete_where(table["id"] == 1), WRITES["frame"](table, 5)
+        assert await table.increment(1, {"n": 1}) == {"n": 1}
+        await later
+        assert await stored(table) == 5
+        await asyncio.gather(asyncio.wait_for(WRITES["frame"](table, 6), WAIT_S), WRITES["row"](table, 7))
+        assert await stored(table) == 7
+        never.close()
+
+
+@in_loop
+async def test_the_producer_of_a_stream_may_write_to_the_same_table(opened, monkeypatch):
+    monkeypatch.setattr(write_queue, "SOURCE_PATIENCE_S", 0.01)
+    parts, part = queue.Queue(), pyarrow.record_batch({"id": [1], "n": [2]})
+    async with opened() as table:
+        stream = pyarrow.RecordBatchReader.from_batches(part.schema, iter(parts.get, None))
+        writing = asyncio.create_task(table.upsert_arrow(stream))
+        try:
+            for write in WRITES.values():
+                await write(table, 1, timeout=WAIT_S)
+            parts.put(part)
+        finally:
+            parts.put(None)
+        await writing
+        assert await stored(table) == 2
+
+
+@pytest.mark.parametrize("opened", ["tablet"], indirect=True)
+@in_loop
+async def test_a_frame_needs_no_task_if_the_queue_is_idle(opened):
+    loop, seen = asyncio.get_running_loop(), []
+    async with opened() as table:
+        await table.upsert_arrow(stream_after(lambda: seen.append(asyncio.all_tasks(loop))))
+        assert seen == [asyncio.all_tasks()]
 
 
 @in_loop

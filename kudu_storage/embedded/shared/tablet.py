@@ -196,11 +196,11 @@ class SharedTablet(Tablet):
             return super()._write_operations(operations, timeout)
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int,
-                     is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
+                     **hooks: Callable[..., bool]) -> WriteReport:
         with limited(seconds(timeout)):
             if self._own is None:
                 self._describe()
-            return super()._write_arrow(data, op, timeout, error_limit, is_cancelled)
+            return super()._write_arrow(data, op, timeout, error_limit, **hooks)
 
     def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
         with limited(seconds(timeout)):

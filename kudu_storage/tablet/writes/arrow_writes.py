@@ -24,8 +24,8 @@ IN_FLIGHT_MAX: Final = 8
 
 class _Writer:
     def __init__(self, leader: AnyLeader, kind: int, timeout: float | None, error_limit: int,
-                 is_cancelled: Callable[[], bool]) -> None:
-        self._leader = leader
+                 is_cancelled: Callable[[], bool], fill: Callable[..., bool]) -> None:
+        self._leader, self._fill = leader, fill
         self._is_cancelled = is_cancelled
         self._kind = kind
         self._timeout = timeout
@@ -51,7 +51,7 @@ class _Writer:
             while more and not self._is_cancelled():
                 batch = self._leader.new_batch(schema)
                 try:
-                    more = rows.fill(batch, BATCH_BYTES)
+                    more = self._fill(rows, batch, BATCH_BYTES)
                 finally:                # what came before a value that does not fit is written, too
                     if batch.count and not self._is_cancelled():
                         self._send(batch)
@@ -98,7 +98,8 @@ class _Writer:
 
 
 def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | None = None,
-                error_limit: int = 1000, is_cancelled: Callable[[], bool] = lambda: False) -> WriteReport:
+                error_limit: int = 1000, is_cancelled: Callable[[], bool] = lambda: False,
+                fill: Callable[..., bool] = ArrowRows.fill) -> WriteReport:
     """Apply one operation of `kind` for each row of `data`. The rows are durable and readable on return.
 
     Once `is_cancelled()`, no further batch is begun.
@@ -114,6 +115,6 @@ def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | Non
     operation = int(KINDS[kind])
     schema = leader.rows.schema           # to the end: the tablet's may be changed meanwhile
     rows = ArrowRows(source_of(data, schema), leader.new_batch(schema), operation)
-    return _Writer(leader, operation, timeout, error_limit, is_cancelled).write(rows, schema)
+    return _Writer(leader, operation, timeout, error_limit, is_cancelled, fill).write(rows, schema)
 
 
