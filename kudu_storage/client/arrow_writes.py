@@ -19,6 +19,7 @@ from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
+from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
@@ -49,8 +50,9 @@ class Connected(Protocol):
 class _Stream:
     """The batches of one frame that were sent. All but `progress_text` and `report` runs on the event loop."""
 
-    def __init__(self, cluster: Cluster, table: TableInfo, kind: int, timeout_s: float, error_limit: int) -> None:
-        self._cluster, self._table, self._kind = cluster, table, kind
+    def __init__(self, cluster: Cluster, table: TableInfo, kind: int, timeout_s: float, error_limit: int,
+                 overdue: dict[Attempt, str] | None = None) -> None:
+        self._cluster, self._table, self._kind, self._overdue = cluster, table, kind, overdue
         self._timeout_s, self._error_limit = timeout_s, error_limit
         self._order = WriteOrder()
         self._sent: set[asyncio.Task[tuple[RowBatch, Written]]] = set()
@@ -91,7 +93,7 @@ class _Stream:
         await self._over.wait()
 
     async def _write(self, batch: RowBatch) -> tuple[RowBatch, Written]:
-        deadline = Deadline(self._timeout_s, is_given_up=lambda: self._is_given_up)
+        deadline = Deadline(self._timeout_s, is_given_up=lambda: self._is_given_up, overdue=self._overdue)
         return batch, await self._cluster.writer.write_in_order(self._table, batch, deadline, self._order)
 
     async def _await_responses(self, until: str) -> None:
@@ -104,9 +106,10 @@ class _Stream:
                 self.lost = error
                 continue
             self.written += batch.count - written.failed_count
-            self.refused += len(written.refused)
-            room = max(self._error_limit - len(self.errors), 0)
-            self.errors += refused_rows(self._table, batch, written.refused[:room], self._kind)
+            if written.refused:
+                self.refused += len(written.refused)
+                room = max(self._error_limit - len(self.errors), 0)
+                self.errors += refused_rows(self._table, batch, written.refused[:room], self._kind)
             for lost in written.lost:
                 self.lost = lost.error
 
@@ -132,8 +135,8 @@ def _kind_of(name: str) -> int:
     return int(KINDS[name])
 
 
-async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, queue: WriteQueue, *,
-                       timeout_s: float, error_limit: int) -> WriteReport:
+async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, queue: WriteQueue,
+                       overdue: dict[Attempt, str], *, timeout_s: float, error_limit: int) -> WriteReport:
     """Write one operation of `kind` for each row of a frame or Arrow stream. A worker thread encodes them.
 
     Call it within a turn of the queue.
@@ -144,7 +147,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
     """
     operation, schema = _kind_of(kind), table.client_schema
     rows = ArrowRows(source_of(data, schema), RowBatch(schema), operation)
-    stream = _Stream(cluster, table, operation, timeout_s, error_limit)
+    stream = _Stream(cluster, table, operation, timeout_s, error_limit, overdue)
     more, fill = True, queue.filler_of(data)
     failure: Exception | None = None
     try:

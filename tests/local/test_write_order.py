@@ -219,3 +219,19 @@ async def test_a_write_to_a_paused_server_that_was_given_up_replaces_no_later_on
                 cluster.resume(*cluster.tservers)
             await later
             assert await table.increment(1, {"n": 1}) == {"n": 3}
+
+
+@pytest.mark.parametrize("opened", ["cluster"], indirect=True)
+@pytest.mark.parametrize("name", ["row", "frame", "list"])
+@in_loop
+async def test_nothing_is_sent_to_a_tablet_that_still_has_a_timed_out_write(opened, cluster, name):
+    async with opened() as table:
+        cluster.pause(*cluster.tservers)
+        try:
+            with pytest.raises(TimeoutError):
+                await WRITES[name](table, 1, timeout=0.1)
+            with pytest.raises(TimeoutError):
+                await WRITES[name](table, 100, timeout=0.1)
+        finally:
+            cluster.resume(*cluster.tservers)
+        assert (await table.increment(1, {"n": 1}))["n"] < 100

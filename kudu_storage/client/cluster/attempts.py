@@ -2,6 +2,9 @@
 
 A paused process neither responds nor closes its connections, so an RPC to it would last until its deadline. While there
 is no response, the caller therefore asks the master periodically who the leader is, and fails over if that has changed.
+
+Kudu's servers handle the requests of one connection concurrently, so a write that has timed out could replace the next
+one. With `Deadline.overdue`, its RPC therefore stays open, and the next one to that replica waits for the response.
 """
 from __future__ import annotations
 
@@ -20,6 +23,7 @@ from kudu_storage.rpc.core.framing import Method, Payload
 
 # How long a server may be silent before its caller asks the master who leads. An election takes 1.5 s and more.
 PATIENCE_S: Final = 1.0
+OVERDUE_S: Final = 300.0        # for which such an RPC stays open after its deadline
 
 
 class Attempt:
@@ -66,20 +70,46 @@ class Attempt:
                     timer.cancel()
         return self.outcome
 
+    def keep_in(self, overdue: dict[Attempt, str], tablet_id: str) -> None:
+        """If the request was sent, record it until it has an outcome. It can then no longer be cancelled."""
+        def forget(_: object) -> None:
+            overdue.pop(self, None)
+
+        if self._call is not None and self._call.started:
+            overdue[self], self._call, self.on_outcome = tablet_id, None, forget
+
     def cancel(self) -> None:
         """Stop waiting for the outcome, if there is none yet. The server may still carry out the RPC."""
         if self._call is not None:
             self._call.cancel()
-        self._call = self.on_outcome = None
+            self._call = self.on_outcome = None
 
 
 async def call_leader(servers: Servers, locations: Locations, tablet: Tablet, server: TabletServer, method: Method,
                       message: Payload, deadline: Deadline, *, required_flags: Sequence[int] = (),
                       request_id: bytes = b"") -> Reply:
     """Send an RPC, and await it with response_of()."""
-    attempt = Attempt(servers.channel(server.address), server, method, message, deadline.left_s,
+    if deadline.overdue:
+        await _await_overdue(deadline.overdue, locations, tablet, server, method, deadline)
+    attempt = Attempt(servers.channel(server.address), server, method, message,
+                      deadline.left_s + (0 if deadline.overdue is None else OVERDUE_S),
                       required_flags=required_flags, request_id=request_id)
     return await response_of(attempt, locations, tablet, method, deadline)
+
+
+async def _await_overdue(overdue: dict[Attempt, str], locations: Locations, tablet: Tablet, server: TabletServer,
+                         method: Method, deadline: Deadline) -> None:
+    for earlier, tablet_id in list(overdue.items()):
+        if tablet_id != tablet.id or earlier.server.uuid != server.uuid or earlier.server.address != server.address:
+            continue
+        try:
+            await response_of(earlier, locations, tablet, method, deadline)
+        except RpcError:
+            if earlier.outcome is None and earlier.channel.connection is earlier.connection:
+                raise
+            overdue.pop(earlier, None)
+        if deadline.is_over:
+            raise deadline.expired(f"waiting for an earlier write to tablet {tablet.id}")
 
 
 async def response_of(attempt: Attempt, locations: Locations, tablet: Tablet, method: Method,
@@ -88,9 +118,13 @@ async def response_of(attempt: Attempt, locations: Locations, tablet: Tablet, me
 
     The RPC is also abandoned when its connection was replaced: a retry is quicker than TCP's retransmission.
     """
-    server = attempt.server
+    server, overdue = attempt.server, deadline.overdue
     try:
-        while (found := await attempt.within(PATIENCE_S)) is None:
+        while (found := await attempt.within(PATIENCE_S if overdue is None
+                                             else min(PATIENCE_S, deadline.left_s))) is None:
+            if overdue is not None and asyncio.get_running_loop().time() >= deadline.at:
+                attempt.keep_in(overdue, tablet.id)
+                raise CallTimeout(f"{method} on {server.address}: timed out waiting for the response")
             if attempt.channel.connection is not attempt.connection:
                 raise CallTimeout(f"{method} on {server.address}: no response, and its connection was replaced")
             if await leads_no_more(locations, tablet, server, deadline) and attempt.outcome is None:

@@ -256,7 +256,7 @@ class Writer:
         attempt = 0
         extra = b"" if conditions is None else conditions.request_field(part)
         if extra and deadline.left_s > CONDITIONAL_RETRY_S:
-            deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up)
+            deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up, overdue=deadline.overdue)
         while True:
             if first is not None and not attempt:
                 server, propagated = first.server, first.propagated
