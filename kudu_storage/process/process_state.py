@@ -2,6 +2,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
+
+# For how long an event loop waits for another process.
+STOPPED_S: Final = 0.25     # A profiler or a tracer stops a process for less.
+SILENT_S: Final = 30.0      # A process in a paused container does not show as stopped.
 
 
 def stat_fields(pid: int) -> list[bytes]:

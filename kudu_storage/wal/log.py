@@ -498,7 +498,7 @@ class Log(LogConsumers, LogAppender):
         """The OpId of the last appended entry, or 0.0 for an empty log.
 
         A shared log first writes this process's queued entries, which have no ids until then. In an event loop, it
-        leaves them out if the holder of the log's lock is stopped, or has kept it for two seconds.
+        raises WaitTimeout if that would wait for a stopped process.
         """
         return self._writer.last
 

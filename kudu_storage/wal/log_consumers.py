@@ -97,6 +97,10 @@ class LogConsumers(ReadableLog):
             with turn:
                 yield
 
+    def _holder_pid(self) -> int | None:
+        """Return the other process that a look at the log's segments or consumers would wait for."""
+        return None
+
     def _consumer_position(self, name: str, from_index: int | None) -> int:
         self._require_open()
         with self._mutex:

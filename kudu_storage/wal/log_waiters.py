@@ -94,6 +94,11 @@ class LoopWaiters(Waiters):
         self._writer: LogWriter | None = None       # None: the log is closed
         self.attach(writer)
 
+    @property
+    def in_use(self) -> bool:
+        """Whether a task awaits a token."""
+        return any(binding.in_use for binding in list(self._bindings.values()))
+
     def attach(self, writer: LogWriter) -> None:
         """Switch to the log's new writer after a truncation. The previous writer's tokens are already settled."""
         with self._lock:

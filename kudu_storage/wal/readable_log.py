@@ -167,8 +167,8 @@ class ReadableLog:
     async def aclose(self, *, timeout: float | None = None) -> None:
         """Like `close()`, but without blocking the event loop. The log is closed even if the call is cancelled.
 
-        It waits only one second for another process after a cancellation, or if the tasks that awaited the queued
-        entries were all cancelled. The end of an `async with` block does the same.
+        It waits only one second for another process after a cancellation, or if that one is stopped and the tasks
+        that awaited the queued entries were all cancelled. The end of an `async with` block does the same.
         """
         await close_in_thread(lambda: self._close_for_task(timeout, is_quiet=False))
 

@@ -28,7 +28,9 @@ class SharedWriter(LogWriter):
     def token_of_queue(self) -> Append:
         """Return a token that is settled with the last batch that is queued now."""
     def wait_for_last(self) -> None:
-        """Like `wait_for_queue()`, but an event loop does not wait for a process that is stopped or keeps the lock."""
+        """Like `wait_for_queue()`, but it raises as `wait_for_ids()`, unless the queued entries were given up."""
+    def is_holder_stopped(self) -> bool:
+        """Return whether repeated calls have seen the queue wait for a stopped process."""
     def wait_for_ids(self, token: Append) -> None:
         """In an event loop, wait until the token is settled, or raise WaitTimeout if the lock's holder is stopped."""
     def note_given_up(self, token: Append) -> None:

@@ -20,11 +20,10 @@ from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.errors import LogBackpressure, LogClosed, WaitTimeout
 from kudu_storage.process.event_loop import current_loop
 from kudu_storage.process.event_waiter import EventWaiter
-from kudu_storage.process.process_state import is_stopped
+from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
 cdef double POLL_S = 0.01
-cdef int64_t STOPPED_US = 250000        # A profiler or a tracer stops a process for less.
-cdef double LAST_PATIENCE_S = 2         # A process in a paused container does not show as stopped.
+cdef double UNNAMED_S = 2       # for a holder that has not stored its id, and may only lack a CPU
 
 
 cdef class SharedWriter(LogWriter):
@@ -147,26 +146,34 @@ cdef class SharedWriter(LogWriter):
             self.wait_for_queue()
             return
         cdef Append token = self._token_of_queue()
-        while token._state() == TOKEN_PENDING and self.blocked_s < LAST_PATIENCE_S and not self._is_holder_stopped():
+        while token._state() == TOKEN_PENDING:
+            if self.is_holder_stopped():
+                if self.is_queue_given_up:
+                    return
+                raise self._no_ids("await log.alast()")
             self._wait(token.epoch, token.serial, 0, POLL_S)
 
     def wait_for_ids(self, Append token not None):
         while token._state() == TOKEN_PENDING and current_loop() is not None:
-            if self._is_holder_stopped():
-                raise WaitTimeout("the entries have no ids yet, and waiting would block the event loop, because the process "
-                                  "that holds the log's lock is stopped", path=self.path, intact="they are still queued",
-                                  advice="await the token first")
+            if self.is_holder_stopped():
+                raise self._no_ids("await the token first")
             self._wait(token.epoch, token.serial, 0, POLL_S)
 
-    cdef bint _is_holder_stopped(self) except -1:
+    cdef object _no_ids(self, str advice):
+        return WaitTimeout("the entries have no ids yet, and waiting would block the event loop, because the process that "
+                           "holds the log's lock is stopped", path=self.path, intact="they are still queued", advice=advice)
+
+    def is_holder_stopped(self):
         cdef int64_t pid = kudu_load(&self.page.page.holder_pid), published = kudu_load(&self.page.page.published)
+        if self.blocked_s >= SILENT_S:
+            return True
         # A process that was stopped right after it took the lock has not stored its id.
         if not (self.is_held_up and is_stopped(pid) if pid else self.blocked_s):
             self.stopped_since_us = 0
             return False
         if self.stopped_since_us == 0 or self.stopped_at != published:
             self.stopped_since_us, self.stopped_at = monotonic_us(), published
-        return monotonic_us() - self.stopped_since_us >= STOPPED_US
+        return monotonic_us() - self.stopped_since_us >= (STOPPED_S if pid else UNNAMED_S) * 1e6
 
     # -- appends that no task waits for any more -------------------------------------------------------------------
     def note_given_up(self, Append token not None):

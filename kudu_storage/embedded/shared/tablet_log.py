@@ -19,6 +19,7 @@ from kudu_storage.embedded.shared.link import Handle, Link
 from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.membership import Membership
+from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
 from kudu_storage.process.event_loop import current_loop
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
@@ -26,10 +27,12 @@ from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import FSYNC, LogOptions
+from kudu_storage.wal.stopped_waits import unless_stopped
 from kudu_storage.wal.tail_reader import LogFollower
 
 _OWNER_PATIENCE_S: Final = 5.0      # A backup also works while the owner is stopped.
 _LOOP_PATIENCE_S: Final = 0.25      # for the owner, before an event loop reads the files instead
+_REPORTS: Final = (*log_service.PROPERTIES, "consumers", "stats")
 
 
 class TabletLog(Log):
@@ -155,7 +158,11 @@ class TabletLog(Log):
         return Anchor(cast(AnchorRegistry, _GuestAnchor(handle)), handle.id, index, owner, "reader", time.time())
 
     def stats(self) -> dict[str, Any]:
-        return {**self._forward("stats"), "path": self.path, "sharing": self._membership.status()}
+        return {**self._forward("stats"), "path": self.path,
+                "sharing": unless_stopped(self._membership.status, self._holder_pid, self._path)}
+
+    def _holder_pid(self) -> int | None:
+        return owner_pid(self._link.directory)
 
     def refresh(self) -> None:
         self._require_open()
@@ -164,6 +171,8 @@ class TabletLog(Log):
         if (service := self._membership.local) is not None:
             found = getattr(service.log, name)
             return found if name in log_service.PROPERTIES else found(*arguments, **options)
+        if name in _REPORTS and not arguments and not options:
+            return unless_stopped(lambda: self._link.call("log", name, (), {}), self._holder_pid, self._path)
         return self._link.call("log", name, tuple(map(_plain, arguments)),
                                {name: _plain(value) for name, value in options.items()})
 

@@ -28,6 +28,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory, WaitTimeout
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_state import SILENT_S
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.archive_port import Archive
 from kudu_storage.wal.asyncio_support import within
@@ -126,7 +127,9 @@ class JoinedLog(Log):
         self._raise_if_lost()
 
     def _flush_at_exit(self) -> None:
-        self.flush(CLOSING_PATIENCE_S if self._writer.is_held_up and self._writer.is_queue_given_up else None)
+        if self._writer.is_held_up and _is_unwanted(self._writer):
+            _wait_for_queue(self._writer, None, is_patient=False, refuses_more=False)
+        self.flush(0 if self._writer.is_held_up and _is_unwanted(self._writer) else None)
 
     def sync(self) -> None:
         self._require_open()
@@ -297,17 +300,23 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
     return writer
 
 
-def _wait_for_queue(writer: SharedWriter, timeout_s: float | None, *, is_patient: bool) -> None:
+def _is_unwanted(writer: SharedWriter) -> bool:
+    """A token whose task was cancelled may be awaited again."""
+    return writer.is_queue_given_up and not (writer.waiters is not None and writer.waiters.in_use)
+
+
+def _wait_for_queue(writer: SharedWriter, timeout_s: float | None, *, is_patient: bool,
+                    refuses_more: bool = True) -> None:
     """Wait before closing, which fails what is left in the queue. Only a wait for another process ends early.
 
     Args:
         is_patient: Wait for entries whose tasks were cancelled as for any others.
     """
     began = time.monotonic()
-    while not writer.wait_for_queue(GIVE_UP_POLL_S, refuses_more=True):
+    while not writer.wait_for_queue(GIVE_UP_POLL_S, refuses_more=refuses_more):
         limit_s = math.inf if timeout_s is None else timeout_s
-        if not is_patient and writer.is_queue_given_up:
-            limit_s = min(limit_s, CLOSING_PATIENCE_S)
+        if not is_patient and _is_unwanted(writer):
+            limit_s = min(limit_s, CLOSING_PATIENCE_S if writer.is_holder_stopped() else SILENT_S)
         if writer.is_held_up and (time.monotonic() - began >= limit_s or is_given_up()):
             return
 

@@ -16,16 +16,20 @@ from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError, LogClosed, Unsupported, WrongType
 from kudu_storage.process.forks import PerProcess, notice_fork
+from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.shared.files import Opening
 from kudu_storage.wal.shared.joined_log import JoinedLog
+from kudu_storage.wal.shared.layout import Lock
+from kudu_storage.wal.shared.locks import holder_of
+from kudu_storage.wal.stopped_waits import unless_stopped
 
 _METHODS: Final = (
     "_append_many_with_room", "_commit_consumer", "_consumer_position", "_require_open", "_tail_after", "aappend_many",
-    "anchor", "append_commit", "append_entries", "bytes_from", "consumers", "drop_consumer", "flush_archive", "gc",
+    "anchor", "append_commit", "append_entries", "bytes_from", "drop_consumer", "flush_archive", "gc",
     "gc_plan", "get", "payloads", "read", "read_batches", "reset_consumer", "segments", "set_schema", "tail",
     "truncate_after", "_record_end", "reset_archive", "alast")
-_PROPERTIES: Final = ("anchors", "durable", "first_index", "last", "may_have_lost_tail", "term")
+_PROPERTIES: Final = ("anchors", "durable", "last", "may_have_lost_tail", "term")
 
 
 class SharedLog(Log):
@@ -107,7 +111,19 @@ class SharedLog(Log):
         self._raise_unreported()
 
     def stats(self) -> dict[str, Any]:
-        return {**self._log.stats(), "path": self.path}
+        return {**unless_stopped(self._log.stats, self._holder_pid, self._path), "path": self.path}
+
+    def consumers(self) -> dict[str, ConsumerLag]:
+        return unless_stopped(self._log.consumers, self._holder_pid, self._path)
+
+    @property
+    def first_index(self) -> int:
+        log = self._log
+        return unless_stopped(lambda: log.first_index, self._holder_pid, self._path)
+
+    def _holder_pid(self) -> int | None:
+        fd = self._joined._directory.lock.fd
+        return None if fd < 0 else holder_of(fd, Lock.RETENTION)
 
     def _raise_unreported(self) -> None:
         error, self._unreported = self._unreported, None

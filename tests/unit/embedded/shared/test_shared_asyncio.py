@@ -18,10 +18,13 @@ from support.sharing import owner_stopped, people_schema
 from support.waiting import WAIT_S, in_loop, wait_until
 
 from kudu_storage import AsyncTablet, Log, Tablet
+from kudu_storage._native.wal import shared_writer
 from kudu_storage.embedded.shared.owner import Owner
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, LogClosed, RequestWithdrawn, TabletClosed, WaitTimeout
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
+from kudu_storage.wal import stopped_waits
+from kudu_storage.wal.shared import joined_log
 from kudu_storage.wal.shared.layout import Lock
 
 simulated = pytest.mark.simulated
@@ -42,6 +45,12 @@ def rewriting(log):
             other._joined._page.begin_rewrite()
             yield
         other._joined._files.recover()
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    for module in joined_log, shared_writer:
+        monkeypatch.setattr(module, "SILENT_S", 0.3)
 
 
 def stored(log):
@@ -77,7 +86,7 @@ async def test_readers_wait_for_a_truncation_without_the_loop_or_its_executor(lo
 
 @simulated
 @in_loop
-async def test_appends_time_out_and_say_whether_they_are_queued(log):
+async def test_appends_time_out_and_say_whether_they_are_queued(log, impatient):
     with rewriting(log):
         with pytest.raises(WaitTimeout, match="may still be acknowledged"):
             await log.aappend(bytes(60_000), timeout="100ms")
@@ -89,7 +98,7 @@ async def test_appends_time_out_and_say_whether_they_are_queued(log):
             log.append_many([bytes(60_000)], timeout=0)
         with pytest.raises(WaitTimeout):
             await log.alast(timeout=0.1)
-        assert log.last.index == 1
+        assert log.last.index == 1      # Its task has given the second entry up.
     assert (await log.alast()).index == 2
 
 
@@ -117,7 +126,7 @@ def test_a_close_that_is_given_up_fails_the_queued_entries(log, close):
 
 @simulated
 @in_loop
-async def test_a_block_does_not_wait_for_entries_that_were_given_up(log):
+async def test_a_block_does_not_wait_for_entries_that_were_given_up(log, impatient):
     with rewriting(log), pytest.raises(RequestWithdrawn):
         async with log:
             with pytest.raises(TimeoutError):
@@ -127,7 +136,7 @@ async def test_a_block_does_not_wait_for_entries_that_were_given_up(log):
 
 @simulated
 @in_loop
-async def test_closing_waits_for_entries_that_were_not_given_up(log):
+async def test_closing_waits_for_entries_that_were_not_given_up(log, impatient):
     with rewriting(log):
         log.append(b"wanted")
         with pytest.raises(WaitTimeout):
@@ -135,6 +144,57 @@ async def test_closing_waits_for_entries_that_were_not_given_up(log):
         await asyncio.wait([closing := asyncio.create_task(log.aclose())], timeout=3)
     await closing
     assert stored(log) == [b"first", b"wanted", b"given up"]
+
+
+@simulated
+@in_loop
+async def test_a_slow_process_costs_neither_an_id_nor_a_cancelled_entry(log):
+    def hold():
+        with rewriting(log):
+            holds.release()
+            threading.Event().wait(2.5)
+
+    holds = threading.Semaphore(0)
+    with ThreadPoolExecutor(1) as thread:
+        async with log:
+            thread.submit(hold), holds.acquire()
+            log.append(b"second")
+            assert (log.last.index, log.first_index) == (2, 1)
+            thread.submit(hold), holds.acquire()
+            with pytest.raises(WaitTimeout):
+                await log.aappend(b"third", timeout=0.1)
+    assert stored(log) == [b"first", b"second", b"third"]
+
+
+@simulated
+@in_loop
+async def test_closing_waits_for_a_token_that_is_awaited_again(log, impatient):
+    with rewriting(log):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(token := log.append(b"second"), 0.1)
+        await asyncio.wait([both := asyncio.gather(token, log.aclose())], timeout=1)
+    await both
+    assert stored(log) == [b"first", b"second"]
+
+
+@simulated
+@pytest.mark.parametrize("kind", ["log", "guest"])
+@in_loop
+async def test_reports_and_new_consumers_do_not_wait_for_a_stopped_process(request, monkeypatch, kind):
+    log = request.getfixturevalue("log") if kind == "log" else request.getfixturevalue("guest").log
+    monkeypatch.setattr(stopped_waits, "is_stopped", lambda pid: True)
+    with rewriting(log) if kind == "log" else owner_stopped(monkeypatch):
+        began = time.monotonic()
+        properties = [lambda: log.first_index] if kind == "log" else [lambda: log.durable, lambda: log.term]
+        for report in log.stats, log.consumers, *properties:
+            with pytest.raises(WaitTimeout, match="stopped"):
+                report()
+        log.consumer("unread")
+        consumer = log.consumer("mail")
+        assert time.monotonic() - began < 3
+    with consumer:
+        assert (await anext(consumer)).index == 1
+    await asyncio.to_thread(wait_until, lambda: "unread" in log.consumers())
 
 
 HOLDER = """
@@ -149,10 +209,11 @@ from kudu_storage import Log
 log = Log.open(sys.argv[1], shared=True)
 async def main():
     token = log.append(b"dropped")
-    try:
-        token.last
-    except TimeoutError as error:
-        print(log.last.index, error.advice)
+    for source in token, log:
+        try:
+            source.last
+        except TimeoutError as error:
+            print(error.advice)
     await asyncio.wait([asyncio.ensure_future(token)], timeout=0.01)
 asyncio.run(main())
 """
@@ -167,7 +228,7 @@ def test_a_program_reads_properties_and_ends_while_the_locks_holder_is_stopped(l
                                    timeout=WAIT_S, check=True)
         finally:
             holder.send_signal(signal.SIGCONT)
-    assert ended.stdout == "1 await the token first\n" and "closed without" in ended.stderr
+    assert ended.stdout == "await the token first\nawait log.alast()\n" and "closed without" in ended.stderr
     assert stored(log) == [b"first"]
 
 

@@ -1,0 +1,43 @@
+"""Ends an event loop's wait for a stopped process in a call that cannot be awaited, such as a property.
+
+A process that is only slow is waited for, so the call has the same result as in a thread.
+"""
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from kudu_storage.common.time_limits import given_up_when
+from kudu_storage.errors import WaitTimeout
+from kudu_storage.process.event_loop import current_loop
+from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
+
+_T = TypeVar("_T")
+
+
+def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None], path: str,
+                   instead: Callable[[], _T] | None = None) -> _T:
+    """Return the call's result. If its wait has to end, return that of `instead`, or else raise WaitTimeout."""
+    def is_hopeless() -> bool:
+        nonlocal ran_at, has_given_up
+        now = time.monotonic()
+        if now - began >= STOPPED_S / 2 and not is_stopped(holder_pid() or 0):      # A short wait does not read /proc.
+            ran_at = now
+        has_given_up = has_given_up or now - ran_at >= STOPPED_S or now - began >= SILENT_S
+        return has_given_up
+
+    if current_loop() is None:
+        return call()
+    began = ran_at = time.monotonic()
+    has_given_up = False
+    try:
+        with given_up_when(is_hopeless):
+            return call()
+    except WaitTimeout:
+        if not has_given_up:
+            raise
+    if instead is None:
+        raise WaitTimeout("this call would block the event loop, because it waits for a process that is stopped",
+                          path=path, advice="make it in asyncio.to_thread()")
+    return instead()
