@@ -146,13 +146,13 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
         ClusterError: rows were lost with it; `intact` says how many are written.
     """
     operation, schema = _kind_of(kind), table.client_schema
-    rows = ArrowRows(source_of(data, schema), RowBatch(schema), operation)
+    rows = ArrowRows(source_of(data, schema), empty := RowBatch(schema), operation)
     stream = _Stream(cluster, table, operation, timeout_s, error_limit, overdue)
     more, fill = True, queue.filler_of(data)
     failure: Exception | None = None
     try:
         while more and stream.lost is None:
-            batch = RowBatch(schema)
+            batch = empty.empty_copy()
             try:
                 more = await in_thread(fill, rows, batch, BATCH_BYTES, WRITE_ROWS_MAX)
             except Exception as error:          # what came before a value that does not fit is written, too

@@ -2,12 +2,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
+from kudu_storage._native.rows.request import UNSET
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.table.operations import Record, WriteOperation
@@ -70,7 +72,7 @@ class AsyncTransaction:
 
     def apply(self, operation: WriteOperation) -> Awaitable[None]:
         """Add any operation from the blocking tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
-        return self._write(partial(self._transaction.apply, operation))
+        return self._write(self._transaction.apply, operation)
 
     def _write(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         def forget(done: asyncio.Future[_T]) -> None:
@@ -144,9 +146,15 @@ class AsyncTransaction:
         self._thread.shutdown(wait=False)
 
 
-def _as_now(argument: _T) -> _T:
-    """The caller may use a dict or an object for another row before it awaits the write."""
-    try:
-        return copy.copy(argument)
-    except TypeError:       # such as a read-only view
+def _as_now(argument: Any) -> Any:
+    """The caller may use a record, or a buffer or JSON value in it, for another row before it awaits the write."""
+    if isinstance(argument, WriteOperation):
+        operation = copy.copy(argument)
+        operation.values = [value if value is UNSET else _as_now(value) for value in argument.values]
+        return operation
+    if isinstance(argument, Row):
         return argument
+    for copy_of in copy.deepcopy, copy.copy:
+        with contextlib.suppress(TypeError, RecursionError):        # such as a read-only view
+            return copy_of(argument)
+    return argument

@@ -39,5 +39,5 @@ def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None],
             raise
     if instead is None:
         raise WaitTimeout("this call would block the event loop, because it waits for a process that is stopped",
-                          path=path, advice="make it in asyncio.to_thread()")
+                          path=path, advice="make the call in another thread")
     return instead()

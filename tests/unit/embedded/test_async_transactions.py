@@ -133,3 +133,13 @@ async def test_closing_within_the_block_aborts_it(table):
         async with table.transaction() as t:
             await t.insert((2, 2))
             await table.close()
+
+
+@in_loop
+async def test_a_write_has_the_values_of_its_call(tmp_path):
+    async with AsyncTablet.open(tmp_path, create=schema_of({"id": "int64 key", "tags": "string"})) as table:
+        async with table.transaction() as t:
+            t.insert({"id": 1, "tags": (tags := [1])})
+            t.apply(operation := table.blocking.new_insert((2, tags)))
+            operation["id"], tags[0] = 3, 9
+        assert await table.to_rows() == [(1, "[1]"), (2, "[1]")]
