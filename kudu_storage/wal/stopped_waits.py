@@ -19,6 +19,11 @@ _T = TypeVar("_T")
 def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None], path: str,
                    instead: Callable[[], _T] | None = None) -> _T:
     """Return the call's result. If its wait has to end, return that of `instead`, or else raise WaitTimeout."""
+    if current_loop() is None:
+        return call()
+    began = ran_at = time.monotonic()
+    has_given_up = False
+
     def is_hopeless() -> bool:
         nonlocal ran_at, has_given_up
         now = time.monotonic()
@@ -27,10 +32,6 @@ def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None],
         has_given_up = has_given_up or now - ran_at >= STOPPED_S or now - began >= SILENT_S
         return has_given_up
 
-    if current_loop() is None:
-        return call()
-    began = ran_at = time.monotonic()
-    has_given_up = False
     try:
         with given_up_when(is_hopeless):
             return call()
