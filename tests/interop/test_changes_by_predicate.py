@@ -90,7 +90,9 @@ def test_only_the_named_columns_of_the_matching_rows_are_updated(table, monkeypa
 
 def test_a_key_that_is_not_utf_8_is_found(create):
     table = create(schema_of({"name": "string key", "n": "int8"}))
-    table.insert_arrow(pyarrow.table({"name": [b"\xff", b"a"], "n": [1, 2]}))
+    copied = pyarrow.schema([pyarrow.field("name", "binary", metadata={"kudu.type": "STRING"}), ("n", "int8")])
+    with pytest.warns(UserWarning, match="UTF-8"):
+        table.insert_arrow(pyarrow.table({"name": [b"\xff", b"a"], "n": [1, 2]}, copied))
     assert table.update_where(table["n"] == 1, {"n": 3}) == table.delete_where(table["n"] == 3) == 1
     assert rows_of(table) == [("a", 2)]
 

@@ -22,6 +22,7 @@ ROWS = [(i, str(i)) for i in range(10)]
 SESSIONS = {"new_session", *(f"new_{verb}{end}" for verb in ("insert", "upsert", "update", "delete")
                              for end in ("", "_ignore"))}
 CURSORS = {"open", "close", "keep_alive", "has_more_rows", "next_batch", "read_next_batch_tuples"}
+ROW_BY_ROW = {"rows"}       # A loop in asyncio gets batches, which have to_rows().
 BLOCKING_CONSUMERS = {"scan_polars", "duckdb", *dir(Scannable)}
 INTERNAL_OR_OF_KUDU_PYTHON = {"run", "is_shut_down", "table_from", "alter_table", "parent", "rename", "drop",
                               "deserialize_into_scanner"}
@@ -43,7 +44,7 @@ async def filled(client: aio.Client, name: str) -> aio.Table:
                                          alterer.TableAlterer])
 def test_the_asyncio_client_has_every_applicable_synchronous_method(synchronous: type) -> None:
     lacking = {name for name in dir(synchronous) if name[0] != "_"} - set(dir(getattr(aio, synchronous.__name__)))
-    assert lacking <= SESSIONS | CURSORS | BLOCKING_CONSUMERS | INTERNAL_OR_OF_KUDU_PYTHON
+    assert lacking <= SESSIONS | CURSORS | ROW_BY_ROW | BLOCKING_CONSUMERS | INTERNAL_OR_OF_KUDU_PYTHON
 
 
 @in_loop

@@ -29,6 +29,8 @@ ADAPTED = [
     # This one has a frame store a day on which all reads of its row failed. Only a column that a scan has marked may.
     ("tests/unit/query/test_same_conversions.py", '.cast("date32")}))',
      '.cast("date32")}, pyarrow.schema([pyarrow.field("day", "date32", metadata={"kudu.type": "DATE"})])))'),
+    # This one lists the blocking methods that asyncio does not need, and cannot know a later one.
+    ("tests/local/test_asyncio_client.py", '"read_next_batch_tuples"}', '"read_next_batch_tuples", "rows"}'),
     # These two have a race instead: on newer Pythons, a call can have ended before it is cancelled.
     ("tests/unit/embedded/test_async_tablet.py",
      "cancelled.cancel()\n        assert [key async",

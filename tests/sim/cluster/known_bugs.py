@@ -114,10 +114,10 @@ _bug("expired_scanner", "A scanner expires while its reader pauses.",
 _bug("read_ahead_deadline", "The reader's own pauses use up the deadline of the read-ahead.",
      (f"{_CLIENT}/tablet_scan.py", "self._send(self.server, None)",
       "self._send(self.server, None)\n            self._deadline = Deadline(self.spec.timeout_s)"),
-     (f"{_CLIENT}/tablet_scan.py", "block = self._taken(await self._next_response(deadline))", """\
+     (f"{_CLIENT}/tablet_scan.py", "block = self._taken(await self._next_response(deadline, on_busy))", """\
 if getattr(self, "_deadline", deadline).is_over:
             raise deadline.expired(f"scanning tablet {self.tablet.id}")
-        block = self._taken(await self._next_response(deadline))"""))
+        block = self._taken(await self._next_response(deadline, on_busy))"""))
 _bug("keep_alive_raises", "keep_alive() raises on a healthy scan whose last batch is being read ahead.",
      (f"{_CLIENT}/tablet_scan.py", "await asyncio.wait((pending,), timeout=deadline.left_s)", "pass"))
 _bug("waits_for_follower", "A snapshot scan waits for one follower that is cut off, and tries no other replica.",

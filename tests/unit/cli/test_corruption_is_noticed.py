@@ -153,7 +153,7 @@ def test_a_rebuild_removes_a_corrupt_output(corruption: str, module: Any, intact
     def write_corrupt(*arguments: Any, **options: Any) -> rebuild.Rebuilt:
         done = write_replica(*arguments, **options)
         if corruption in FILE_CORRUPTIONS:
-            corrupt_file(next(tmp_path.glob("out/tablet-meta/*")), corruption)
+            corrupt_file(next(Path(done.path).glob("tablet-meta/*")), corruption)
             return done
         with Tablet.open(done.path, **OPTIONS) as tablet:
             tablet.delete_where(tablet["id"] >= 0)
@@ -163,7 +163,7 @@ def test_a_rebuild_removes_a_corrupt_output(corruption: str, module: Any, intact
     monkeypatch.setattr(module, "write_replica", write_corrupt)
     with pytest.raises(InternalError, match="the rebuilt replica"):
         kudu_storage.rebuild(intact, tmp_path / "out", new_identity=module is new_tablet)
-    assert not list(tmp_path.glob("out/tablet-meta/*"))
+    assert not list(tmp_path.rglob("tablet-meta/*"))
 
 
 # -- text, which has no checksum ---------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ import functools
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from typing import NamedTuple
 
 import pyarrow as pa
 import pytest
@@ -73,6 +74,11 @@ def outcome_of(act):
         return type(error)
 
 
+class Named(NamedTuple):
+    name: str | None
+    id: int
+
+
 def use_everything(tablet):
     """Yield the results of all methods, without what depends on the time or the path."""
     yield tablet.insert_arrow(people(range(5))), tablet.upsert_arrow(people(range(3, 8)))
@@ -109,6 +115,10 @@ def use_everything(tablet):
     with tablet.atomic_batch() as batch:
         batch.upsert((201, "in a batch"))
     yield tablet.name, sorted(row["id"] for row in tablet.to_dicts())
+    yield tablet.insert_many([(300, "a"), (301, "b")]), tablet.upsert_many([Named("c", 302)])
+    yield tablet.update_many([{"id": 300, "name": "d"}]), tablet.delete_many([301]), tablet.get_object(Named, 300)
+    yield tablet.add_missing_columns({"age": "int32", "town": "string"}).schema.names
+    yield {*tablet.to_objects(Named)}, {*tablet.to_rows()}
     yield tablet.backup(f"{tablet.path}.backup").last == tablet.log.last
     for refused in (lambda: tablet.get("text"), lambda: tablet.get((1, 2)), lambda: tablet.new_insert({"other": 1}),
                     lambda: tablet.alter(alterer), lambda: tablet.get(1, at="now"), lambda: tablet.get_many(1),
