@@ -6,7 +6,8 @@ forked during a request, no thread ever releases it.
 B1  A fork waits briefly for the requests in flight, and none begins meanwhile.
 B2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
 B3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
-B4  Such a child does not shut the AWS SDK down. The C++ destructors must not run then, so it ends when Python has.
+B4  No child shuts its parent's AWS SDK down. That joins the parent's threads, whose ids the child's may have by then.
+    The C++ destructors must not run either, so the child ends when Python has.
 """
 from __future__ import annotations
 
@@ -87,7 +88,7 @@ def _is_stuck() -> bool:
 @functools.cache
 def _watch_forks() -> None:
     importlib.import_module("ctypes")
-    atexit.register(notice_fork)        # for a fork without Python's hooks; it runs before pyarrow's function
+    atexit.register(_skip_shutdown_in_child, os.getpid())       # It runs before pyarrow's function.
     around_fork_in_parent(_before_fork, lambda: _forking.discard(_thread.get_ident()))
 
 
@@ -104,16 +105,16 @@ def _abandon_parent() -> None:
         ctypes = sys.modules["ctypes"]
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # B2, also when the interpreter ends
         _inherited.add(one)
-    if _is_stuck():
-        atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
-        atexit.register(_skip_destructors)
-        _skip_destructors()     # in case the `atexit` functions are running already
 
 
-def _skip_destructors() -> None:
+def _skip_shutdown_in_child(parent_pid: int) -> None:
     """B4. The function that was registered last runs first, and gets the exit status."""
-    libc = sys.modules["ctypes"].CDLL(None)
-    libc.on_exit(libc._exit, None)
+    if os.getpid() != parent_pid:
+        notice_fork()       # for a fork without Python's hooks
+        atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
+        libc = sys.modules["ctypes"].CDLL(None)
+        libc.fflush(None)
+        libc.on_exit(libc._exit, None)
 
 
 after_fork_in_child(_abandon_parent)
