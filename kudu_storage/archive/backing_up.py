@@ -67,7 +67,7 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
         progress: A function that is called with a `BackupProgress`. An exception from it cancels the backup.
 
     Raises:
-        InvalidArgument: The name belongs to another directory, or the location is in the source.
+        InvalidArgument: The name belongs to another directory or a newer state, or the location is in the source.
         NotFound: The source is missing, or the location lacks what the log has archived there.
         CorruptionError, MissingKey, DiskError: As for `backup_directory()`. Earlier backups are unchanged.
     """
@@ -87,6 +87,7 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
             back_up(roots, copy, None, access.provider_for(key), progress)
             record, server_key = _describe(roots, copy, backup_id, name, started, archived)
             _require_name(record, earlier, repository)
+            _require_newer(record, newest)
             repository.create_home(home, SourcePermissions.of(
                 _logs_of(roots), home if isinstance(home, Path) else os.sep).for_any_files)
             if not earlier:
@@ -162,6 +163,19 @@ def _describe(roots: ServerRoots, copy: Path, backup_id: str, name: str, started
                  if (remembered := read_record(files.wal_dir)) and remembered.sequence}
     return replace(record, archived_logs=sorted(archived & archiving),
                    other_logs=sorted(archived - record.ends.keys())), key
+
+
+def _require_newer(record: Record, newest: Sequence[Record]) -> None:
+    """Refuse an old snapshot of the directory's volume, whose backups would make the newer ones expire."""
+    for one in newest:
+        shared = [(end, one.ends[tablet_id]) for tablet_id, end in record.ends.items() if tablet_id in one.ends]
+        if one.directory_id == record.directory_id and record.last_timestamp < one.last_timestamp \
+                and any(end.last.index < other.last.index for end, other in shared) \
+                and not any(cut.has_removed(other.writer_id, other.last.index)
+                            for cut in read_truncations(record.path) for _, other in shared):
+            raise InvalidArgument(f"the directory is older than its backup {one.id}, as a snapshot of its volume is",
+                                  path=record.path, advice="restore that backup, or use another --name; if you have "
+                                                           "rolled it back on purpose, back up after its next write")
 
 
 def _require_name(record: Record, earlier: Sequence[Record], repository: Repository) -> None:

@@ -75,6 +75,7 @@ class Catalog:
         """
         known = {"", *(record.directory_id for record in self.records)}
         ids = {tablet_id for source in service.sources for tablet_id in source.tablet_ids}
+        own_ids = {source.directory_id for source in service.sources}
         paths = {source.path for source in service.sources}
         chosen = {choice.directory_id for choice in service.choices}
         earlier = {tablet_id for record in service.records[:1] for tablet_id in record.other_logs}
@@ -82,7 +83,7 @@ class Catalog:
             for branch in history.branches:
                 if branch.timeline.directory_id not in known and not self.is_retired(branch):
                     source = self._source_of(branch)
-                    if tablet_id in ids or source.directory_id in chosen \
+                    if tablet_id in ids or source.directory_id in chosen or source.restored_from in own_ids \
                             or (source.path in paths and tablet_id not in earlier):
                         known.add(source.directory_id)
                         service.sources.append(source)
@@ -102,7 +103,8 @@ class Catalog:
     def _source_of(self, branch: Branch) -> Source:
         origin = self.origin_of(branch)
         root, wals = os.path.split(os.path.dirname(origin.path))
-        return Source(branch.timeline.directory_id, origin.host, root if wals == WALS else origin.path)
+        return Source(branch.timeline.directory_id, origin.host, root if wals == WALS else origin.path,
+                      origin.restored_from)
 
     def is_retired(self, branch: Branch) -> bool:
         """Return whether `expire` has found that nothing needs a timeline, which has not grown since."""

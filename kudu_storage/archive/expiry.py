@@ -64,7 +64,7 @@ def expire(location: AnyPath, name: str | None = None, *, keep: int | None = Non
         keep_within: Keep all that restores any time within this duration before the newest backup, such as "30d". An
             unusual pause between two backups that is longer than that does not count, as a wrong clock looks the same.
         dry_run: Change nothing, and report what would be deleted.
-        key, old_keys: Without its keys, an encrypted log that has several timelines may keep more segments.
+        key, old_keys: Without its keys, an encrypted log that has several timelines may keep more.
 
     Raises InvalidArgument, NotFound or DiskError.
     """
@@ -88,7 +88,8 @@ class _Plan:
 
     def __init__(self, service: Service, retention: Retention) -> None:
         self.service, self._retention, self._checks = service, retention, PackChecks(service.home)
-        self.problems = list(corrupt_records(service))
+        self.forked = {source: fork for source in service.current if (fork := source.clone_error())}    # sources.S4
+        self.problems = [*corrupt_records(service), *(f"nothing expires: {fork}" for fork in self.forked.values())]
         oldest = {source: self._oldest_kept(source) for source in service.current}
         horizon = next(iter(oldest.values())) if len(oldest) == 1 else None
         pinned = {record.id for claim in read_claims(service.home) if not claim.is_stale for record in claim.records}
@@ -109,6 +110,8 @@ class _Plan:
 
     def _oldest_kept(self, source: Source) -> Record | None:
         """Return the backup with which a source fulfils the policy, or None if it does not yet (X1)."""
+        if source in self.forked:
+            return None
         usable = source.records[::-1]
         while count := self._retention.kept_count([to_micros(record.started) / 1e6 for record in usable]):
             troubles = {record: trouble for record in usable[:count] if (trouble := self._trouble(source, record))}
@@ -119,6 +122,8 @@ class _Plan:
         return None
 
     def _trouble(self, source: Source, record: Record) -> str | None:
+        if source.is_outdated(record):
+            return "it is of an older state of the directory than an earlier backup"
         try:
             routes = source.routes(record).values()
         except InvalidArgument as fork:
@@ -187,6 +192,8 @@ class _Deletion:
             for branch in branches:
                 owner = owners[branch].directory_id if branch in owners else branch.timeline.directory_id
                 records = [record for record in needed if record.directory_id == owner]
+                if branch in owners and owners[branch] in plan.forked:
+                    continue
                 if not records and branch not in retired and retirement_of(branch) not in earlier:
                     continue
                 first = min([math.inf, *(_first_for(record, tablet_id) for record in records),

@@ -110,8 +110,9 @@ def corrupt_records(service: Service) -> tuple[str, ...]:
 
 def _branches_of(catalog: Catalog, service: Service) -> Iterator[BranchInfo]:
     for source in service.sources or [Source("", "", "")]:
+        is_forked = len(service.current) > 1 or source.clone_error() is not None
         yield BranchInfo(service.name, source.id, source.place,
-                         "ended" if source not in service.current else "forked" if service.current[1:] else "current",
+                         "ended" if source not in service.current else "forked" if is_forked else "current",
                          tuple(map(backup_info, source.records)),
                          tuple(log_info(catalog, service, source, one) for one in sorted(source.tablet_ids)),
                          corrupt_records(service))

@@ -105,6 +105,8 @@ class RestoredLogs:
             self._archive.check_arguments(files.wal_dir for files in own.values())
             wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
             self._require_distinct_names(wanted, own)
+            self.warnings += [f"tablet {one} is restored, but {self._options.surviving} has dropped or lost it"
+                              for one in wanted if self._surviving and one not in self._surviving]
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
             return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
 

@@ -24,7 +24,7 @@ from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, number_of
 from kudu_storage.common import arguments
-from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of, time_text
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations
 from kudu_storage.fs.files.checked_json import encode_checked
 from kudu_storage.fs.files.layout import WALS
@@ -134,7 +134,11 @@ def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
 def restore_source(catalog: Catalog, service: Service, source: Source, out: Path, options: RestoreOptions
                    ) -> RestoreReport:
     """Restore one branch. Raises as restore()."""
+    if options.timeline is None and (fork := source.clone_error(options.at)):
+        raise fork
     records, private = _candidates(service, source, options), Permissions(0, -1, 0, 0)
+    if records:
+        _require_past(catalog, source, records[0], options)
     rebuilding = Rebuilding(out, ReplayOptions(), new_identity=True, new_keys=options.new_keys,
                             progress=options.progress)
     with contextlib.ExitStack() as stack:
@@ -178,10 +182,11 @@ def _candidates(service: Service, source: Source, options: RestoreOptions) -> li
     """Return the backups that lead to the requested time, the best first."""
     at, own = options.at, [record for record in source.records if _is_on_branch(source, record, options.timeline)]
     borrowed = [record for record in service.records if record not in source.records and source.continues(record)]
-    records = [*borrowed, *own]
+    records = [*borrowed, *(record for record in own if not source.is_outdated(record))]
     if service.records and not records:
+        others = " or ".join(str(other) for other in service.sources if other.records)
         raise MissingOperations(f"branch {source} of {service.name!r} has no backup",
-                                advice="back it up, or restore another one with --branch")
+                                advice=f"back it up; if it is lost, `archive restore --branch` with {others}")
     lost = [one for one in service.corrupt if records and number_of(one) > records[-1].number]
     if lost and at is None and not options.allow_short_log:
         raise CorruptionError(f"the record of the newest backup, {lost[-1]}, is corrupt", path=str(service.home),
@@ -198,6 +203,24 @@ def _candidates(service: Service, source: Source, options: RestoreOptions) -> li
     return records[::-1]
 
 
+def _require_past(catalog: Catalog, source: Source, record: Record, options: RestoreOptions) -> None:
+    """Refuse a time before the oldest backup if a truncation or a drop may have removed something in between."""
+    if (at := options.at) is None or at >= record.started or record not in source.records[:1]:
+        return
+    later = f"a time from {time_text(record.started)} on"
+    for branch in source.branches:
+        for cut in branch.truncations:
+            if at <= cut.timestamp <= record.started and not any(
+                    (outline := one.outline(cut.sequence)) and cut.has_removed(outline.writer_id, outline.last_index)
+                    for one in source.branches):
+                raise MissingOperations(f"the log was truncated after entry {cut.kept_index} between that time and the "
+                                        "oldest backup, and the repository lacks the removed entries", advice=later)
+    for tablet_id in sorted(catalog.histories.keys() & record.other_logs) if options.tables is None else ():
+        if any(branch.timeline.directory_id == source.directory_id for branch in catalog.histories[tablet_id].branches):
+            raise MissingOperations(f"tablet {tablet_id} may have existed at that time, but was dropped before the "
+                                    "oldest backup", advice=f"{later}, or `archive restore --table` for the others")
+
+
 def _may_have(source: Source, record: Record, table: str) -> bool:
     """Return False if a table is known to have been dropped before a backup, and no other was created since."""
     ids = {tablet_id for one in source.records for tablet_id in one.ends
@@ -208,6 +231,11 @@ def _may_have(source: Source, record: Record, table: str) -> bool:
 
 def _only_grew(source: Source, before: Record | None, record: Record, at: int) -> bool:
     """Return whether a backup from after a time lacks nothing of that time, as after a drop or a truncation."""
+    if before is not None and record.manifest.kind == "log":        # Log GC and consumers may have gone on since.
+        with contextlib.suppress(InvalidArgument):
+            if any(route.problem is None and route.branch.last_index >= record.ends[tablet_id].last.index
+                   for tablet_id, route in source.routes(before).items() if tablet_id in record.ends):
+                return False
     return not any(cut.timestamp >= at for branch in source.branches for cut in branch.truncations) and all(
         tablet_id in record.ends and record.ends[tablet_id].last.index >= end.last.index
         for tablet_id, end in (before.ends.items() if before else ()) if tablet_id) and not (

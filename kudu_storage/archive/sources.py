@@ -6,6 +6,7 @@ S1  Only a recorded fact ends a source: the user's choice, or a copy that has ta
     A directory that was created empty there is no copy, since the service may only have started without its disk.
 S2  A source that backs up or archives again after its end counts again.
 S3  Several sources that count are a fork. Nothing is then restored without a choice, and each keeps its own backups.
+S4  Clones of a volume are one source, whose logs fork. Nothing is then restored or expired without a choice.
 """
 from __future__ import annotations
 
@@ -19,16 +20,20 @@ from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.wal.archive.history import Branch, History, Route
-from kudu_storage.wal.archive.history.routes import Fit
+from kudu_storage.wal.archive.history.routes import Fit, route_of
 
 
 @dataclass(eq=False)
 class Source:
-    """One directory, with its backups, oldest first, and its own branches of each log by tablet id."""
+    """One directory, with its backups, oldest first, and its own branches of each log by tablet id.
+
+    Before its first backup, only `restored_from` names the directory of which it is a restore.
+    """
 
     directory_id: str
     host: str
     path: str
+    restored_from: str = ""
     records: list[Record] = field(default_factory=list)
     logs: dict[str, History] = field(default_factory=dict)
 
@@ -78,6 +83,33 @@ class Source:
         return all(tablet_id in self.logs and any(route.fit == Fit.CONTINUES for route in
                                                   self.logs[tablet_id].routes(end))
                    for tablet_id, end in record.ends.items())
+
+    def clone_error(self, at: int | None = None) -> InvalidArgument | None:
+        """Return the error for a log that has forked within this directory before a hybrid time (S4)."""
+        for history in self.logs.values():
+            own = [branch for branch in history.current() if branch.timeline.directory_id == self.directory_id != ""]
+            # Without its key, only the list of truncations shows that a branch was left.
+            own = [one for one in own if not any(set(one.truncations) < set(other.truncations) for other in own)
+                   or one.outline(one.last)]
+            if len(own) > 1 and len(history.current(at)) > 1:
+                return history.fork_error("the log has forked, as when its volume is cloned or rolled back", own)
+        return None
+
+    def is_outdated(self, record: Record) -> bool:
+        """Return whether a backup is of an old clone: it ends before an earlier one, and nothing continues it."""
+        return any(tablet_id in self.logs and any(
+            earlier.number < record.number and earlier.ends.get(tablet_id, end).sequence > end.sequence
+            for earlier in self.records) and not self.logs[tablet_id].routes(end) and any(
+            route_of(branch, end, None).fit == Fit.AFTER_GAP for branch in self.logs[tablet_id].current())
+            for tablet_id, end in record.ends.items())
+
+    def differs_from(self, other: Source) -> float:
+        """Return the time of its first archived operation that the other lacks, or 0 if that is unknown."""
+        return min((max(map(self.logs[tablet_id].branches[0].differs_from, other.logs[tablet_id].branches))
+                    for tablet_id in self.logs.keys() & other.logs.keys()), default=0)
+
+    def closeness_to(self, other: Source) -> tuple[float, int]:
+        return self.differs_from(other), -other.first_used
 
     # -- when it was used, in hybrid times -----------------------------------------------------------------------------
     @property
@@ -136,16 +168,27 @@ class Service:
         return [older for older in left if not any(self._replaces(newer, older) for newer in left)] or left
 
     def _replaces(self, newer: Source, older: Source) -> bool:
+        """S1. The newer one may have been renamed since."""
+        places = {newer.place, *(f"{record.host}:{record.path}" for record in newer.records)}
+        if newer is older or older.place not in places or not newer.follows(older):
+            return False
         is_restored = newer.restored is not None and newer.restored.name == self.name
-        return newer is not older and newer.place == older.place and newer.follows(older) \
-            and (not older.records or is_restored or bool(self._originals_of(newer)))
+        is_stray = not (older.records or self._originals_of(older))
+        return is_restored or is_stray or not self._ancestry(newer).isdisjoint(self._ancestry(older))
+
+    def _ancestry(self, source: Source) -> set[Source]:
+        """Return a source, its originals, and theirs."""
+        found = [source]
+        for one in found:
+            found += [original for original in self._originals_of(one) if original not in found]
+        return set(found)
 
     def _originals_of(self, source: Source) -> list[Source]:
         """Return the sources of which one may be a copy."""
         if source.restored is not None:
             return [other for other in self.sources if other.directory_id == source.restored.directory_id]
-        return [other for other in self.sources
-                if other.first_used < source.first_used and other.tablet_ids & source.tablet_ids]
+        return [other for other in self.sources if other.directory_id == source.restored_from
+                or (other.first_used < source.first_used and other.tablet_ids & source.tablet_ids)]
 
     def _at(self, source: Source, timestamp: int) -> Source:
         """Return the source that was in a source's place at a hybrid time."""
@@ -154,8 +197,11 @@ class Service:
                 break
             replaced = sorted((older for older in self.sources if self._replaces(source, older)
                                and (older.records or self._originals_of(older))), key=lambda older: older.first_used)
-            if not (before := replaced or self._originals_of(source)[:1]):
+            # Its own original shares the most operations with it. Other copies of that one are younger.
+            if not (before := replaced or sorted(self._originals_of(source), key=source.closeness_to)):
                 break
+            if source.restored is None and not replaced and 0 < source.differs_from(before[-1]) < timestamp:
+                break       # It was written some time before it first archived.
             truncated = (cut.timestamp for branch in before[-1].branches for cut in branch.truncations)
             if source.restored is None and max([before[-1].last_used, *truncated]) < timestamp:
                 break       # It was copied at an unknown time.

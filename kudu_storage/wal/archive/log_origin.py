@@ -8,20 +8,27 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.wal.lineage import RESTORED
 
 ORIGIN: Final = "origin"
 
 
 class Origin(NamedTuple):
-    """A log's directory when it began to use the timeline. The last two are empty for a plain log, or if unknown."""
+    """A log's directory when it began to use the timeline.
+
+    The last three are empty for a plain log, or if unknown. A restored tablet has a new id, so only `restored_from`,
+    the id of the original directory, relates it to that.
+    """
 
     path: str
     host: str
     server_uuid: str = ""
     table_name: str = ""
+    restored_from: str = ""
 
     @classmethod
     def of(cls, log_directory: str, *, is_encrypted: bool) -> Origin:
@@ -29,6 +36,9 @@ class Origin(NamedTuple):
         path = Path(log_directory)
         origin, root = cls(os.path.realpath(path), os.uname().nodename), path.parent.parent
         if path.parent.name == WALS:
+            with contextlib.suppress(FileNotFoundError):
+                original = decode_checked((root / RESTORED).read_bytes(), lambda stored: str(stored[0]))
+                origin = origin._replace(restored_from=original or "")
             with contextlib.suppress(KuduStorageError):     # The metadata may be in another root.
                 origin = origin._replace(server_uuid=read_instance(root / INSTANCE).uuid)
                 if not is_encrypted:

@@ -161,8 +161,9 @@ def test_writes_between_a_restore_and_its_first_backup_are_not_passed_over(servi
         archive.expire("safe", keep=1)
         assert service.restored() == [1, 2]
     else:
-        with pytest.raises(InvalidArgument, match="forked"):
+        with pytest.raises(MissingOperations, match="has no backup"):
             service.restored()
+        assert "has no backup" in service.problems()
 
 
 @slow
@@ -249,12 +250,17 @@ def test_tables_that_were_created_renamed_or_dropped_are_restored():
     assert tables("shop", "a") == {"sales": [1], "items": [2]}
     assert tables("shop", "b", at=early) == {"orders": [1]} and tables("items", "b") == {"items": [2]}
     shop.back_up()
+    before_drop = moment()
     [dropped] = (log.tablet_id for log in archive.list_backups("safe")[0].logs if log.table_name == "items")
     assert command("local_replica", "delete", dropped, "--fs_wal_dir", "shop", "--clean_unsafe").exit_code == 0
+    assert "has dropped" in archive.restore("safe", "shop", "with-dropped").warnings[0]
     shop.back_up()
     assert tables("shop", "c") == {"sales": [1]} and tables("items", "d") == {"items": [2]} and not shop.problems()
     archive.expire("safe", keep=1)
     assert [log.table_name for branch in archive.list_backups("safe") for log in branch.logs] == ["sales"]
+    with pytest.raises(MissingOperations, match="was dropped"):
+        tables("shop", "e", at=before_drop)
+    assert tables("sales", "e", at=before_drop) == {"sales": [1]}
 
 
 @slow

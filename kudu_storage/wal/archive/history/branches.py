@@ -169,6 +169,12 @@ class Branch:
         """Return whether two directories are known to have written them."""
         return "" != self.timeline.directory_id != other.timeline.directory_id != ""
 
+    def has_taken_place_of(self, older: Branch) -> bool:
+        """Return whether it went on from the very end of an older branch, on the same host and at the same path."""
+        own, other = self.timeline.owner, older.timeline.owner
+        return own is not None and other is not None and own.place == other.place \
+            and older.end_timestamp <= own.since and self.contains(older)
+
     @property
     def truncations(self) -> tuple[Truncation, ...]:
         return () if self.timeline.owner is None else self.timeline.owner.truncations

@@ -1,10 +1,10 @@
 """Decides which branches of a log count at a time, and which of them a rebuild follows.
 
-F1  Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory which has
-    all its operations, or the user's choice. For earlier times it still counts.
+F1  Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory or its
+    place which has all its operations, or the user's choice. For earlier times it still counts.
 F2  Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
 F3  Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
-    directory which was backed up, even if that has written nothing since.
+    directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
 F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation. The
     end of the older one is then not the log's end.
 """
@@ -161,6 +161,9 @@ class History:
             return False
         if any(other.timeline.choice and other.has_directory_of(branch) for other in self.branches):
             return False
+        if any(other.timeline.directory_id == start.directory_id and newer.has_taken_place_of(other)
+               for other, newer in itertools.combinations(self.branches, 2) if newer.has_directory_of(branch)):
+            return False
         return not any((outline := branch.outline(sequence)) and outline.writer_id == start.writer_id
                        and outline.last_index > start.last.index for sequence in (start.sequence, start.sequence + 1))
 
@@ -194,10 +197,13 @@ class History:
         return route
 
     def _fork(self, what: str, routes: list[Route]) -> InvalidArgument:
+        return self.fork_error(what, [route.branch for route in routes])
+
+    def fork_error(self, what: str, branches: list[Branch]) -> InvalidArgument:
         return InvalidArgument(
-            f"{what}: {', '.join(str(route.branch) for route in routes)}"
+            f"{what}: {', '.join(map(str, branches))}"
             f"{'; some of their segments need a key that was not given' if self.lacks_key else ''}", path=self._path,
-            advice=f"--branch or the argument branch with {' or '.join(route.branch.name for route in routes)}; "
+            advice=f"--branch or the argument branch with {' or '.join(branch.name for branch in branches)}; "
                    "`kudu-storage archive choose` records the choice for each later `replay` and `archive restore`")
 
 
@@ -222,7 +228,8 @@ def _is_beyond(newer: Branch, older: Branch) -> bool:
 def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
     """Return the one of two branches that does not count at a time, if either (F1, F2)."""
     timeline = newer.timeline
-    if (newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older):
+    if ((newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older)) \
+            or newer.has_taken_place_of(older):
         return older
     is_copy = newer.is_copy_of(older) or (timeline.choice is not None and older.name in timeline.choice.abandoned)
     is_later_copy = is_copy and timeline.owner is not None and time <= timeline.owner.since

@@ -1,0 +1,158 @@
+"""Clones, copies and empty directories that use a service's name never take its backups or its past."""
+from __future__ import annotations
+
+import os
+import shutil
+
+import pytest
+from support.models.backed_up_service import Service, moment
+
+from kudu_storage import archive, rebuild
+from kudu_storage.errors import InvalidArgument, MissingOperations
+from kudu_storage.wal import lineage
+
+pytestmark = pytest.mark.slow
+
+
+def copied(service: Service, path: str) -> Service:
+    shutil.copytree(service.path, path)
+    return service.at(path)
+
+
+def move_to_new_disk(service: Service) -> None:
+    copied(service, "moving")
+    service.lose()
+    os.rename("moving", service.path)
+
+
+@pytest.fixture
+def clone(service, monkeypatch):
+    monkeypatch.setattr(lineage, "identity_of", lambda _: "the same inode")
+    service.days(1)
+    return copied(service, "clone")
+
+
+def test_a_clone_that_archives_stops_expiry_and_restores_until_a_choice(service, clone):
+    service.days(2, 3)
+    clone.write(90)
+    clone.back_up(name="shop")
+    files = service.files()
+    assert "forked" in archive.expire("safe", keep=1)[0].problems[0]
+    assert service.files() == files
+    with pytest.raises(InvalidArgument, match="forked"):
+        service.restored()
+    archive.choose("safe", min(os.listdir("safe")))
+    assert service.restored() == [1, 2, 3]
+    service.days(4)
+    assert len(archive.expire("safe", keep=1)[0].kept) == 1
+    assert (service.restored(), service.problems()) == ([1, 2, 3, 4], "")
+
+
+def test_an_old_snapshot_does_not_displace_newer_backups(service, clone):
+    service.days(2, 3, 4, 5, 6)
+    archive.expire("safe", keep=1)
+    with pytest.raises(InvalidArgument, match="older than its backup"):
+        clone.back_up(name="shop")
+    clone.write(90, archive=None)
+    clone.back_up(name="shop")
+    assert "older state" in archive.expire("safe", keep=1)[0].problems[0]
+    assert service.restored() == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize("event", ["moved before", "restored before", "moved after"])
+def test_a_start_without_the_disk_never_ends_the_service(service, event):
+    real, = service.days(1)
+    if event == "moved before":
+        move_to_new_disk(service)
+    elif event == "restored before":
+        service.lose()
+        service.restored("shop", take_over=True)
+    service.write(2)
+    os.rename("shop", "unmounted")
+    service.days(90)
+    if event == "moved after":
+        move_to_new_disk(service)
+        service.days(91)
+    assert real in archive.expire("safe", keep=1)[0].kept
+    assert "forked" in service.problems()
+
+
+def test_a_restored_copy_that_archives_elsewhere_is_a_fork(service):
+    service.days(1)
+    service.restored("new")
+    service.at("new").write(2)
+    assert "forked" in service.problems()
+
+
+def test_a_rename_does_not_revive_a_replaced_directory(service):
+    service.days(1)
+    service.lose()
+    service.restored("shop")
+    service.days(2)
+    os.rename("shop", "renamed")
+    service.at("renamed").back_up(name="shop")
+    assert service.restored() == [1, 2]
+
+
+def test_an_earlier_time_follows_the_chain_of_copies(service):
+    service.days(1)
+    second = copied(service, "second")
+    with second.open() as store:
+        second.add(store, 2)
+        unarchived = moment()
+    second.back_up(name="shop")
+    archived = moment()
+    service.write(90)
+    third = copied(second, "third")
+    third.write(3)
+    third.back_up(name="shop")
+    archive.choose("safe", archive.list_backups("safe")[-1].branch)
+    assert service.restored(at=unarchived) == service.restored(at=archived) == [1, 2]
+
+
+def test_a_rebuild_follows_a_complete_copy_in_the_same_place(service):
+    with service.open() as store:
+        service.add(store, 1)
+        store.backup("backup")
+    for number in (2, 3):
+        move_to_new_disk(service)
+        service.write(number)
+    rebuild("backup", "out", archive="safe")
+    assert service.at("out").numbers() == [1, 2, 3]
+
+
+def test_a_time_whose_truncated_entries_have_expired_is_refused():
+    service = Service("log")
+    service.days(1, 2)
+    before = moment()
+    service.days(3, 4)
+    with service.open() as log:
+        log.truncate_after(1)
+    service.days(5, 6, 7, 8)
+    archive.expire("safe", keep=1)
+    with pytest.raises(MissingOperations, match="truncated"):
+        service.restored(at=before)
+
+
+def test_a_time_before_log_gc_has_the_collected_entries():
+    service = Service("log")
+    service.days(1)
+    for number in (2, 3):
+        service.write(number)
+    before = moment()
+    with service.open() as log:
+        log.flush_archive()
+        log.gc()
+    service.back_up()
+    assert service.numbers() == [3] and service.restored(at=before) == [1, 2, 3]
+
+
+def test_a_truncation_is_not_taken_for_a_clone_without_the_key():
+    service = Service("log", key=bytes(range(32)))
+    service.days(1, 2, 3)
+    with service.open() as log:
+        log.truncate_after(1)
+    service.days(4, 5, 6, 7)
+    [report] = archive.expire("safe", keep=1)
+    assert (len(report.kept), report.problems) == (1, ())
+    assert service.restored() == [1, 4, 5, 6, 7]
