@@ -15,12 +15,14 @@ import hashlib
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from kudu_storage.archive.stored.files import is_there
 from kudu_storage.archive.stored.records import Choice, Record, Restored
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.wal.archive.history import Branch, History, Route
 from kudu_storage.wal.archive.history.routes import Fit, route_of
+from kudu_storage.wal.archive.layout import EXPIRED
 
 
 @dataclass(eq=False)
@@ -88,9 +90,7 @@ class Source:
         """Return the error for a log that has forked within this directory before a hybrid time (S4)."""
         for history in self.logs.values():
             own = [branch for branch in history.current() if branch.timeline.directory_id == self.directory_id != ""]
-            # Without its key, only the list of truncations shows that a branch was left.
-            own = [one for one in own if not any(set(one.truncations) < set(other.truncations) for other in own)
-                   or one.outline(one.last)]
+            own = [one for one in own if not any(_was_left_for(one, other) for other in own if other is not one)]
             if len(own) > 1 and len(history.current(at)) > 1:
                 return history.fork_error("the log has forked, as when its volume is cloned or rolled back", own)
         return None
@@ -141,6 +141,14 @@ class Source:
         if self.records and other.records:
             return other.records[-1].number < self.records[0].number and other.last_archived <= self.first_used
         return other.last_used < self.first_used
+
+
+def _was_left_for(older: Branch, newer: Branch) -> bool:
+    """Return whether a directory went on in another branch, although the segments that show it cannot be read."""
+    if set(older.truncations) < set(newer.truncations) and older.outline(older.last) is None:
+        return True
+    owner = newer.timeline.owner        # `expire` shortens a timeline only while there is no fork (S4).
+    return owner is not None and older.end_timestamp <= owner.since and is_there(newer.timeline.location / EXPIRED)
 
 
 @dataclass(eq=False)

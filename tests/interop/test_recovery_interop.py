@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.effort import tries
+from support.models.backed_up_service import Service
 from support.models.eventful_life import EventfulTablet
 from support.real_kudu import oracle
 from support.replicas.tablet_group import SERVICE
@@ -14,6 +15,7 @@ from support.taking_turns import running
 from support.waiting import until_result
 
 from consensus.transport.addresses import split_address
+from kudu_storage import archive
 from kudu_storage.rpc import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy
 from kudu_storage.schema.row_codec import RowOp
@@ -53,3 +55,15 @@ def test_a_rebuild_follows_the_operations_through_rewritten_logs(kudu: oracle.Ku
         life.serve(1)
 
     life.live_through(6, [real_server] * 2)
+
+
+def test_a_rewritten_log_is_no_fork_once_its_beginning_has_expired(kudu: oracle.KuduBinaries, tmp_path: Path) -> None:
+    service = Service("tablet", str(tmp_path / "fs"), str(tmp_path / "safe"))
+    service.days(1, 2)
+    [superblock] = (tmp_path / "fs/tablet-meta").iterdir()
+    with running(kudu, tmp_path) as server:
+        assert server.bootstrap(superblock.name).complete
+    for number in range(3, 9):
+        service.days(number)
+        assert (archive.expire(service.location, keep=1)[0].problems, service.problems()) == ((), "")
+    assert service.restored(str(tmp_path / "out"), "fs") == list(range(1, 9))
