@@ -110,10 +110,19 @@ def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str
 
 def _given_fields(model: Model) -> set[str]:
     """pydantic does not notice when a default is changed in place, as by `model.tags.append()`."""
-    from kudu_storage.schema.field_types import fields_of
+    from kudu_storage.schema.field_types import fields_of, is_model
 
-    return model.model_fields_set | {field.name for field in fields_of(type(model)) if field.default is not None
-                                     and field.type.is_json and getattr(model, field.name) != field.default}
+    cls: Any = type(model)
+    given = set(model.model_fields_set)
+    for field in fields_of(cls):
+        if field.type.is_json and field.name not in given:
+            value: Any = getattr(model, field.name, None)
+            if is_model(nested := type(value)) and cls.model_fields[field.name].default_factory is nested:
+                if (assigned := _given_fields(value)) and assigned - _given_fields(nested()):   # Validators assign too.
+                    given.add(field.name)
+            elif field.default is not None and value != field.default:
+                given.add(field.name)
+    return given
 
 
 def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[str, Any]:

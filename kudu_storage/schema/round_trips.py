@@ -6,6 +6,7 @@ that, so a write tries it. One row that a model rejects would otherwise fail eve
 from __future__ import annotations
 
 import datetime
+from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -52,11 +53,11 @@ def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, A
 
 
 def _cell(column: ColumnSchema, value: Any) -> Any:
-    """Return what a read gives. The write itself reports a value that does not fit its column."""
-    try:
-        return fitting_value(column, value)
-    except InvalidArgument:
-        return value
+    """Return what a read gives. Raises InvalidArgument, also for a value that a cluster's session would truncate."""
+    cell = fitting_value(column, value)
+    if isinstance(cell, datetime.datetime):
+        return cell.astimezone(datetime.UTC)
+    return array("f", [cell])[0] if cell is not None and column.type.name == "FLOAT" else cell
 
 
 def _is_same_field(field: Field, column: ColumnSchema, given: Any, found: Any) -> bool:

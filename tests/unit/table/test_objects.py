@@ -237,3 +237,36 @@ def test_keys_and_bounds_are_matched_by_name(create):
     with tablet.transaction() as transaction:
         transaction.delete(key)
     assert tablet.to_rows() == [(1, 2, 0)]
+
+
+def test_a_write_gives_validators_the_cells_that_a_read_would(create):
+    pydantic = pytest.importorskip("pydantic")
+
+    class Booking(pydantic.BaseModel):
+        id: int = 1
+        share: float = pydantic.Field(0.05, le=0.1)
+        at: datetime.datetime = NOON
+
+        @pydantic.model_validator(mode="after")
+        def within_opening_hours(self):
+            assert self.at.hour >= 9
+            return self
+
+    tablet = create({"id": "int64 key", "share": "float", "at": "timestamp"})
+    tablet.insert(Booking(at="2030-01-02T13:00+01:00"))
+    for booking in (Booking(share=0.1), Booking(at="2030-01-02T09:00+01:00")):
+        with pytest.raises(InvalidArgument, match="would not be read back"):
+            tablet.upsert(booking)
+    assert tablet.get_object(Booking, 1).at == NOON
+
+
+def test_an_update_writes_an_assignment_within_a_default_model(create):
+    pydantic = pytest.importorskip("pydantic")
+    settings = pydantic.create_model("Settings", theme=(str, "light"))
+    user = pydantic.create_model("User", id=(int, 1), n=(int, 0),
+                                 settings=(settings, pydantic.Field(default_factory=settings)))
+    tablet, ada = create({"id": "int64 key", "n": "int64", "settings": "string"}), user(n=1)
+    tablet.insert(ada)
+    ada.settings.theme = "dark"
+    tablet.update_many([ada, user(n=2)])
+    assert tablet.get(1) == (1, 2, '{"theme":"dark"}')
