@@ -102,14 +102,14 @@ def _pandas_table(frame: Any, schema: Schema) -> Any:
 
     index, parts = frame.index, list(frame.items())
     for level, name in enumerate(index.names):
-        if name is None or name in frame.columns:
+        if name is None or name in frame.columns or name in index.names[:level]:
             continue
         if schema.find(str(name)) is not None:
             parts.append((name, index.get_level_values(level)))
         elif type(index).__name__ != "RangeIndex":
             raise InvalidArgument(f"the DataFrame's index is named {name!r}, but the table has no such column",
                                   advice="frame.reset_index(drop=True) to leave it out")
-    names, arrays = [name.decode() if isinstance(name, bytes) else str(name) for name, _ in parts], []
+    names, arrays = [name if type(name) is str else _label_text(name) for name, _ in parts], []
     for name, (_, values) in zip(names, parts, strict=True):
         position = schema.find(name)
         try:
@@ -119,6 +119,13 @@ def _pandas_table(frame: Any, schema: Schema) -> Any:
             place = "" if isinstance(error, InvalidArgument) else f"column {name!r}: "
             raise _unreadable(frame, error, place) from error
     return pyarrow.Table.from_arrays(arrays, names)
+
+
+def _label_text(label: Any) -> str:
+    """Return the name that pyarrow gives a column. The labels of a pivot table are tuples."""
+    if isinstance(label, tuple):
+        return str(tuple(map(_label_text, label)))
+    return label.decode() if isinstance(label, bytes) else str(label)
 
 
 def _pandas_cells(pyarrow: Any, column: ColumnSchema, values: Any) -> Any:
@@ -139,6 +146,8 @@ def _pandas_cells(pyarrow: Any, column: ColumnSchema, values: Any) -> Any:
 
 def _is_unchanged(types: Any, cells: Any, objects: Any) -> bool:
     """pyarrow makes structs of dicts, drops nanoseconds, and forces all that follows a date or a UUID into its type."""
+    if types.is_integer(cells.type):        # It truncates a float16 among integers.
+        return sys.modules["numpy"].float16 not in set(map(type, objects))
     if not (types.is_temporal(cells.type) or hasattr(cells.type, "extension_name")):
         return not types.is_nested(cells.type)
     if cells.null_count:
