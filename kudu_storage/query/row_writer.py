@@ -18,6 +18,7 @@ from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_qu
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
 from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
 from kudu_storage.query.interrupts import interruptible
+from kudu_storage.query.rounded_inputs import has_fraction_as_text, refuse_nanoseconds, refuse_rounded_text
 from kudu_storage.query.row_stream import (
     NOTHING_WRITTEN,
     RowStream,
@@ -57,6 +58,10 @@ class RowWriter:
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
         target = self._catalog.open_for_writing(parsed.table)
         query = row_query(parsed, self._schema(target))
+        if isinstance(parsed, Change) and has_fraction_as_text(self._statement, values):
+            with _before_writing():
+                if (tree := self._connection._database.definitions.tree_of(query.text)) and "where_clause" in tree:
+                    refuse_rounded_text(tree["where_clause"], parsed.alias, self._schema(target), values)
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
         has_numbers = any(column.type.name not in _WITHOUT_NUMBERS for column in converted)
@@ -93,6 +98,7 @@ class RowWriter:
         """Yield a `pyarrow.RecordBatchReader` of the query's result (O2)."""
         connection = self._connection
         with _before_writing():
+            refuse_nanoseconds(values.values())
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)

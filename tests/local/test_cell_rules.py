@@ -7,6 +7,7 @@ import datetime
 import json
 import pickle
 import uuid
+from dataclasses import make_dataclass
 from decimal import Decimal
 from itertools import count
 
@@ -265,3 +266,40 @@ def test_an_old_row_is_replayed(tmp_path):
     with Tablet.open(tmp_path / "rebuilt") as tablet, tablet.transaction() as transaction:
         transaction.update({**OLD_KEY, "note": None})
         assert transaction.scan().to_dicts() == [{**OLD_ROW, "note": None}]
+
+
+@pytest.mark.slow
+def test_a_session_does_not_truncate_the_json_of_an_object(client):
+    table = on_cluster(client, {"k": "int8 key", "tags": "varchar(5)"})
+    with pytest.raises(InvalidArgument, match="longer than 5"):
+        table.new_upsert(make_dataclass("Tagged", [("k", int), ("tags", list[str])])(1, ["long"]))
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_a_frame_keeps_the_names_of_a_pivot_and_the_fractions_among_integers(new_table):
+    pandas, numpy = map(pytest.importorskip, ("pandas", "numpy"))
+    table = new_table({"k": "int8 key", "('v', '2026')": "double"})
+    frame = pandas.DataFrame({"k": [1, 2], "year": 2026, "v": pandas.Series([numpy.float16(1.5), 3], dtype=object)})
+    pivot = frame.pivot(index="k", columns="year")
+    for same in (pivot, pivot.set_index(pivot.index, append=True)):
+        table.upsert_arrow(same, on_error="raise")
+        assert dict(table.to_rows()) == {1: 1.5, 2: 3}
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_sql_changes_no_row_for_a_value_that_duckdb_would_round(new_table):
+    pandas, _ = map(pytest.importorskip, ("pandas", "duckdb"))
+    table = new_table({"k": "int8 key", "price": "decimal(4, 1)", "s": "string", "t": "timestamp"})
+    table.insert(row := (8, Decimal("7.6"), "7.6", NOON.replace(tzinfo=datetime.UTC)))
+    later = pandas.Timestamp(row[-1]) + pandas.Timedelta(1)
+    for condition, *params in [("k = ?", "7.6"), ("'76e-1' = X.K",), ("k IN (1, ' 7.6')",), ("t = ?", later),
+                               ("s = '' OR k BETWEEN '8.4' AND 9",), ("price = '7.55'",), ("t IN ?", [later])]:
+        for statement in ("DELETE FROM {} x", "UPDATE {} x SET s = ''"):
+            with pytest.raises(InvalidArgument, match=r"not an integer|scale 1|lose digits"):
+                sql(table, f"{statement} WHERE {condition}", params=params)
+    assert table.to_rows() == [row]
+    sql(table, "DELETE FROM {} x USING (SELECT 7.6 AS k) y WHERE x.k = '8.0' AND y.k = '7.6' AND s = '7.6' "
+               "AND price = '7.60' AND x.k > 7.6 AND EXISTS (FROM (SELECT 7.6 AS k) WHERE k = '7.6')")
+    assert table.count() == 0
