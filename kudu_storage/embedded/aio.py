@@ -269,8 +269,8 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
             return report
 
         queue = self._write_queue()
-        fill = queue.filler_of(data)
-        return await self._threads.get().write(write, seconds(timeout))
+        fill, is_reading = queue.filler_of(data), queue.reading_check()
+        return await self._threads.get().write(write, seconds(timeout), is_reading=is_reading)
 
 
 def _send(tablet: Tablet, threads: Threads, operations: Operations, timeout_s: float | None,

@@ -2,6 +2,7 @@
 
 A1  Reads never queue behind writes, which may wait for a transaction for any time.
 A2  A write that was given up begins no further batch, and has ended before any later write of any event loop begins.
+    One that is reading a stream's source counts as ended, because that may never return.
 A3  A call that was given up stops waiting for the owner or for a transaction, so it does not delay the program's exit.
 """
 from __future__ import annotations
@@ -28,30 +29,31 @@ class Threads:
     def __init__(self) -> None:
         self._readers = futures.ThreadPoolExecutor(thread_name_prefix="kudu-storage read")
         self.writers = futures.ThreadPoolExecutor(_WRITERS_MAX, "kudu-storage write")
-        # For each write that has begun, the event of its end and whether it is given up.
-        self._writes: dict[threading.Event, Callable[[], bool]] = {}
+        # For each write that has begun, the event of its end, whether it is given up, and whether it reads a source.
+        self._writes: dict[threading.Event, tuple[Callable[[], bool], Callable[[], bool]]] = {}
 
     def read(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         return withdrawable(function, *arguments, executor=self._readers)
 
     async def write(self, function: Callable[[], _T], timeout_s: float | None,
-                    is_given_up: Callable[[], bool] = lambda: False, executor: futures.Executor | None = None) -> _T:
+                    is_given_up: Callable[[], bool] = lambda: False, executor: futures.Executor | None = None,
+                    is_reading: Callable[[], bool] = lambda: False) -> _T:
         """A cancellation gives the write up too."""
         def is_unwanted() -> bool:
             return is_cancelled or is_given_up()
 
         def run() -> _T:
             try:
-                for ended in earlier:
-                    _wait_for(ended, timeout_s)
+                for ended, reads in earlier:
+                    _wait_for(ended, reads, timeout_s)
                 return function()
             finally:
                 has_ended.set()
                 self._writes.pop(has_ended, None)
 
         is_cancelled, has_ended = False, threading.Event()
-        earlier = [ended for ended, is_abandoned in self._writes.copy().items() if is_abandoned()]
-        self._writes[has_ended] = is_unwanted
+        earlier = [(ended, reads) for ended, (is_abandoned, reads) in self._writes.copy().items() if is_abandoned()]
+        self._writes[has_ended] = is_unwanted, is_reading
         try:
             running = withdrawable(run, executor=executor or self.writers, is_given_up=is_unwanted,
                                    start=in_thread_anyway)
@@ -65,9 +67,9 @@ class Threads:
             raise
 
 
-def _wait_for(ended: threading.Event, timeout_s: float | None) -> None:
+def _wait_for(ended: threading.Event, is_reading: Callable[[], bool], timeout_s: float | None) -> None:
     began = time.monotonic()
-    while not ended.wait(time_limits.GIVE_UP_POLL_S):
+    while not is_reading() and not ended.wait(time_limits.GIVE_UP_POLL_S):
         time_limits.require_wanted()
         if timeout_s is not None and time.monotonic() - began >= timeout_s:
             raise WaitTimeout("an earlier write that was cancelled has not ended", intact="nothing was written")

@@ -179,6 +179,11 @@ class WriteQueue:
         is_independent = hasattr(type(data), "__len__") or isinstance(data, ArrowStream)
         return ArrowRows.fill if is_independent or self._holder is None else self._holder.fill
 
+    def reading_check(self) -> Callable[[], bool]:
+        """Return a function that tells any thread whether the present turn is waiting for its stream's source."""
+        turn = self._holder
+        return lambda: turn is not None and turn.reading_since is not None
+
     def note_progress(self) -> None:
         """Record that a batch was written. Any thread may call it."""
         self.progressed_at = time.monotonic()
