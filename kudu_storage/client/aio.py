@@ -24,7 +24,6 @@ from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client as SynchronousClient
-from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
@@ -269,16 +268,15 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     def _bind(self) -> None:
         """Write through the client's present connections. Raises TabletClosed, WrongLoop."""
         cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
-        overdue: dict[Attempt, str] = {}
 
         async def send(operations: Operations, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
             write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s,
-                                is_given_up, overdue)
+                                is_given_up)
             return outcomes_of(info, operations, await complete(write))
 
         self._queue = WriteQueue(lambda _: info.empty_batch.empty_copy(), send,
                                 lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))
-        self._cluster, self._loop, self._overdue = cluster, asyncio.get_running_loop(), overdue
+        self._cluster, self._loop = cluster, asyncio.get_running_loop()
         self.client.write_queues.add(self._queue)
 
     def _write_queue(self) -> WriteQueue:
@@ -288,7 +286,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         return self._queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
-        return await write_stream(self.client.cluster, self.info, data, op, self._queue, self._overdue,
+        return await write_stream(self.client.cluster, self.info, data, op, self._queue,
                                   timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:

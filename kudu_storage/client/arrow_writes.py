@@ -19,7 +19,6 @@ from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
-from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
@@ -50,9 +49,8 @@ class Connected(Protocol):
 class _Stream:
     """The batches of one frame that were sent. All but `progress_text` and `report` runs on the event loop."""
 
-    def __init__(self, cluster: Cluster, table: TableInfo, kind: int, timeout_s: float, error_limit: int,
-                 overdue: dict[Attempt, str] | None = None) -> None:
-        self._cluster, self._table, self._kind, self._overdue = cluster, table, kind, overdue
+    def __init__(self, cluster: Cluster, table: TableInfo, kind: int, timeout_s: float, error_limit: int) -> None:
+        self._cluster, self._table, self._kind = cluster, table, kind
         self._timeout_s, self._error_limit = timeout_s, error_limit
         self._order = WriteOrder()
         self._sent: set[asyncio.Task[tuple[RowBatch, Written]]] = set()
@@ -93,7 +91,7 @@ class _Stream:
         await self._over.wait()
 
     async def _write(self, batch: RowBatch) -> tuple[RowBatch, Written]:
-        deadline = Deadline(self._timeout_s, is_given_up=lambda: self._is_given_up, overdue=self._overdue)
+        deadline = Deadline(self._timeout_s, is_given_up=lambda: self._is_given_up)
         return batch, await self._cluster.writer.write_in_order(self._table, batch, deadline, self._order)
 
     async def _await_responses(self, until: str) -> None:
@@ -136,7 +134,7 @@ def _kind_of(name: str) -> int:
 
 
 async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str, queue: WriteQueue,
-                       overdue: dict[Attempt, str], *, timeout_s: float, error_limit: int) -> WriteReport:
+                       *, timeout_s: float, error_limit: int) -> WriteReport:
     """Write one operation of `kind` for each row of a frame or Arrow stream. A worker thread encodes them.
 
     Call it within a turn of the queue.
@@ -147,7 +145,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
     """
     operation, schema = _kind_of(kind), table.client_schema
     rows = ArrowRows(source_of(data, schema), empty := RowBatch(schema), operation)
-    stream = _Stream(cluster, table, operation, timeout_s, error_limit, overdue)
+    stream = _Stream(cluster, table, operation, timeout_s, error_limit)
     more, fill = True, queue.filler_of(data)
     failure: Exception | None = None
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kudu_storage.client.cluster.attempts import OVERDUE_S, Attempt
+from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.refused_rows import conditions_of
 
@@ -19,17 +19,14 @@ class DirectWrite:
     """Implements DirectCall."""
 
     def __init__(self, writer: Writer, table: TableInfo, operations: Operations, timeout_s: float,
-                 is_given_up: Callable[[], bool] | None = None, overdue: dict[Attempt, str] | None = None) -> None:
-        self._is_given_up, self._overdue = is_given_up, overdue
+                 is_given_up: Callable[[], bool] | None = None) -> None:
+        self._is_given_up = is_given_up
         self._writer, self._table, self._timeout_s = writer, table, timeout_s
         self._batch, self._conditions = operations.batch, conditions_of(operations)
         self._sent: SentWrite | None = None
 
     def send(self) -> Attempt | None:
-        if self._overdue:
-            return None
-        timeout_s = self._timeout_s + (0 if self._overdue is None else OVERDUE_S)
-        self._sent = self._writer.send(self._table, self._batch, timeout_s, self._conditions)
+        self._sent = self._writer.send(self._table, self._batch, self._timeout_s, self._conditions)
         return None if self._sent is None else self._sent.attempt
 
     def result_of(self, reply: Reply) -> Written | None:
@@ -37,8 +34,7 @@ class DirectWrite:
         return self._writer.outcome_of(self._sent, reply)
 
     async def run(self) -> Written:
-        deadline = Deadline(self._timeout_s, None if self._sent is None else self._sent.sent_at, self._is_given_up,
-                            self._overdue)
+        deadline = Deadline(self._timeout_s, None if self._sent is None else self._sent.sent_at, self._is_given_up)
         if self._sent is None:
             return await self._writer.write(self._table, self._batch, deadline, self._conditions)
         return await self._writer.adopt(self._sent, deadline)

@@ -33,8 +33,8 @@ from kudu_storage.wal.asyncio_support import sleep
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.stopped_waits import unless_stopped
 
-# How often a reader that waits for its turn tries the lock. A blocking flock() could be neither cancelled nor timed.
 _log = get_logger(__name__)
+# How often a reader that waits for its turn tries the lock. A blocking flock() could be neither cancelled nor timed.
 _POLL_S: Final = 0.1
 
 

@@ -1,4 +1,4 @@
-"""All writes of a table object for asyncio take effect in the order of their calls, unless they were given up."""
+"""All writes of a table object take effect in the order of their calls, unless they were given up."""
 from __future__ import annotations
 
 import asyncio
@@ -8,6 +8,7 @@ import inspect
 import itertools
 import queue
 import threading
+import time
 
 import pyarrow
 import pytest
@@ -17,7 +18,7 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
-from kudu_storage.errors import InvalidArgument, RowExists
+from kudu_storage.errors import ClusterError, InvalidArgument, RowExists
 from kudu_storage.table import write_queue
 
 pytestmark = pytest.mark.simulated_servers
@@ -235,3 +236,64 @@ async def test_nothing_is_sent_to_a_tablet_that_still_has_a_timed_out_write(open
         finally:
             cluster.resume(*cluster.tservers)
         assert (await table.increment(1, {"n": 1}))["n"] < 100
+
+
+@pytest.mark.parametrize("opened", ["cluster"], indirect=True)
+@in_loop
+async def test_all_table_objects_of_a_client_wait_for_a_timed_out_write(opened, cluster):
+    async with opened() as table:
+        others = [await table.client.table(table.name) for _ in range(3)]
+        cluster.pause(*cluster.tservers)
+        try:
+            with pytest.raises(TimeoutError):
+                await WRITES["frame"](table, 1, timeout=0.1)
+            later = [other.increment(1, {"n": 10}) for other in others[1:]]
+            with pytest.raises(TimeoutError):
+                await WRITES["frame"](others[0], 100, timeout=0.1)
+        finally:
+            cluster.resume(*cluster.tservers)
+        await asyncio.gather(*later)
+        assert await stored(table) in (20, 21)
+
+
+def flush_row(table, n, timeout):
+    session = table.client.new_session(timeout_ms=int(timeout * 1000))
+    session.apply(table.new_upsert({"id": 1, "n": n}))
+    session.flush()
+
+
+@pytest.mark.parametrize("write", [WRITES["row"], WRITES["frame"], flush_row], ids=["row", "frame", "session"])
+def test_a_blocking_client_sends_nothing_after_a_timed_out_write_and_closes_at_once(cluster, write):
+    with kudu.Client(cluster.master_addresses) as client:
+        client.create_table(name := f"t{next(NUMBERS)}", SCHEMA, kudu.Partitioning().add_hash_partitions("id", 2))
+        (table := client.table(name)).insert({"id": 1, "n": 0})
+        cluster.pause(*cluster.tservers)
+        try:
+            with pytest.raises(ClusterError):
+                write(table, 1, timeout=0.1)
+            with pytest.raises(ClusterError):
+                write(table, 100, timeout=0.1)
+            cluster.resume(*cluster.tservers)
+            assert table.increment(1, {"n": 1}) == {"n": 2}
+            cluster.pause(*cluster.tservers)
+            with pytest.raises(ClusterError):
+                write(table, 3, timeout=0.1)
+            began = time.monotonic()
+            client.close()
+            assert time.monotonic() - began < 5
+        finally:
+            cluster.resume(*cluster.tservers)
+
+
+@in_loop
+async def test_a_cancelled_stream_with_a_silent_source_delays_no_later_write(opened):
+    is_reading, may_end = threading.Event(), threading.Event()
+    async with opened() as table:
+        writing = asyncio.create_task(table.upsert_arrow(stream_after(lambda: (is_reading.set(), may_end.wait()))))
+        try:
+            await asyncio.to_thread(is_reading.wait, WAIT_S)
+            writing.cancel()
+            await table.upsert({"id": 1, "n": 5}, timeout=WAIT_S)
+        finally:
+            may_end.set()
+        assert await table.get_many([0, 1]) == [None, (1, 5, None)]

@@ -4,7 +4,8 @@ A paused process neither responds nor closes its connections, so an RPC to it wo
 is no response, the caller therefore asks the master periodically who the leader is, and fails over if that has changed.
 
 Kudu's servers handle the requests of one connection concurrently, so a write that has timed out could replace the next
-one. With `Deadline.overdue`, its RPC therefore stays open, and the next one to that replica waits for the response.
+one. The same holds if its caller was interrupted. Its RPC therefore stays open as an overdue one, and the client's next
+writes to that replica wait for the response.
 """
 from __future__ import annotations
 
@@ -34,12 +35,12 @@ class Attempt:
         on_outcome: Called in the socket's callback, once `outcome` is set.
     """
 
-    __slots__ = ("_call", "_waiter", "channel", "connection", "on_outcome", "outcome", "propagated", "server")
+    __slots__ = ("_call", "_waiters", "channel", "connection", "on_outcome", "outcome", "propagated", "server")
 
     def __init__(self, channel: Channel, server: TabletServer, method: Method, message: Payload, timeout_s: float, *,
                  required_flags: Sequence[int] = (), request_id: bytes = b"", propagated: int = 0) -> None:
         self.channel, self.server, self.propagated = channel, server, propagated
-        self._waiter: asyncio.Future[None] | None = None
+        self._waiters: dict[asyncio.Future[None], None] = {}
         self.outcome: Reply | RpcError | None = None
         self.on_outcome: Callable[[Reply | RpcError], None] | None = None
         self._call: Call | None = channel.start_call(method, message, self._take, timeout_s=timeout_s,
@@ -49,34 +50,40 @@ class Attempt:
     def _take(self, outcome: Reply | RpcError) -> None:
         notify, self.outcome = self.on_outcome, outcome
         self._call = self.on_outcome = None
-        self._wake()
+        for waiter in self._waiters:
+            _wake(waiter)
         if notify is not None:
             notify(outcome)
 
-    def _wake(self) -> None:
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
-
     async def within(self, wait_s: float | None) -> Reply | RpcError | None:
-        """Wait for the outcome. Returns None if there is none after `wait_s`."""
+        """Wait for the outcome, as any number of tasks may. Returns None if there is none after `wait_s`."""
         if self.outcome is None:
             loop = asyncio.get_running_loop()
-            self._waiter = loop.create_future()
-            timer = None if wait_s is None else loop.call_later(wait_s, self._wake)
+            self._waiters[waiter := loop.create_future()] = None
+            timer = None if wait_s is None else loop.call_later(wait_s, _wake, waiter)
             try:
-                await self._waiter
+                await waiter
             finally:
+                del self._waiters[waiter]
                 if timer is not None:
                     timer.cancel()
         return self.outcome
 
     def keep_in(self, overdue: dict[Attempt, str], tablet_id: str) -> None:
-        """If the request was sent, record it until it has an outcome. It can then no longer be cancelled."""
+        """If the request was sent, record it until it has an outcome. Otherwise cancel it."""
         def forget(_: object) -> None:
             overdue.pop(self, None)
 
         if self._call is not None and self._call.started:
-            overdue[self], self._call, self.on_outcome = tablet_id, None, forget
+            overdue[self], self.on_outcome = tablet_id, forget
+        else:
+            self.cancel()
+
+    def abort(self) -> None:
+        """Like cancel(), but the tasks that wait for the outcome get an error."""
+        if self._call is not None:
+            self._call.cancel()
+            self._take(CallTimeout(f"no response from {self.server.address}, and its connection was given up"))
 
     def cancel(self) -> None:
         """Stop waiting for the outcome, if there is none yet. The server may still carry out the RPC."""
@@ -85,16 +92,21 @@ class Attempt:
             self._call = self.on_outcome = None
 
 
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)
+
+
 async def call_leader(servers: Servers, locations: Locations, tablet: Tablet, server: TabletServer, method: Method,
                       message: Payload, deadline: Deadline, *, required_flags: Sequence[int] = (),
-                      request_id: bytes = b"") -> Reply:
-    """Send an RPC, and await it with response_of()."""
-    if deadline.overdue:
-        await _await_overdue(deadline.overdue, locations, tablet, server, method, deadline)
+                      request_id: bytes = b"", overdue: dict[Attempt, str] | None = None) -> Reply:
+    """Send an RPC, and await it with response_of(). A write passes the overdue RPCs, with their tablets' ids."""
+    if overdue:
+        await _await_overdue(overdue, locations, tablet, server, method, deadline)
     attempt = Attempt(servers.channel(server.address), server, method, message,
-                      deadline.left_s + (0 if deadline.overdue is None else OVERDUE_S),
+                      deadline.left_s + (0 if overdue is None else OVERDUE_S),
                       required_flags=required_flags, request_id=request_id)
-    return await response_of(attempt, locations, tablet, method, deadline)
+    return await response_of(attempt, locations, tablet, method, deadline, overdue)
 
 
 async def _await_overdue(overdue: dict[Attempt, str], locations: Locations, tablet: Tablet, server: TabletServer,
@@ -103,22 +115,22 @@ async def _await_overdue(overdue: dict[Attempt, str], locations: Locations, tabl
         if tablet_id != tablet.id or earlier.server.uuid != server.uuid or earlier.server.address != server.address:
             continue
         try:
-            await response_of(earlier, locations, tablet, method, deadline)
+            await response_of(earlier, locations, tablet, method, deadline, overdue)
         except RpcError:
             if earlier.outcome is None and earlier.channel.connection is earlier.connection:
                 raise
-            overdue.pop(earlier, None)
+            earlier.abort()
         if deadline.is_over:
             raise deadline.expired(f"waiting for an earlier write to tablet {tablet.id}")
 
 
 async def response_of(attempt: Attempt, locations: Locations, tablet: Tablet, method: Method,
-                      deadline: Deadline) -> Reply:
+                      deadline: Deadline, overdue: dict[Attempt, str] | None = None) -> Reply:
     """Return the server's response. Raises its RpcError, or CallTimeout as soon as another server leads the tablet.
 
     The RPC is also abandoned when its connection was replaced: a retry is quicker than TCP's retransmission.
     """
-    server, overdue = attempt.server, deadline.overdue
+    server = attempt.server
     try:
         while (found := await attempt.within(PATIENCE_S if overdue is None
                                              else min(PATIENCE_S, deadline.left_s))) is None:
@@ -129,8 +141,13 @@ async def response_of(attempt: Attempt, locations: Locations, tablet: Tablet, me
                 raise CallTimeout(f"{method} on {server.address}: no response, and its connection was replaced")
             if await leads_no_more(locations, tablet, server, deadline) and attempt.outcome is None:
                 raise CallTimeout(f"{method} on {server.address}: no response, and {tablet.leader} is now the leader")
+    except asyncio.CancelledError:
+        if overdue is not None:
+            attempt.keep_in(overdue, tablet.id)
+        raise
     finally:
-        attempt.cancel()
+        if not overdue or attempt not in overdue:
+            attempt.cancel()
     if isinstance(found, RpcError):
         raise found
     return found

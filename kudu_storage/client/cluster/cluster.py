@@ -198,6 +198,7 @@ class Cluster:
         for _ in range(_DISCONNECT_ROUNDS_MAX):
             if (leader := self.masters.known_leader) is not None:
                 self.masters.forget(leader)
+            self.writer.drop_overdue()
             await self.servers.reconnect(grace_s)
             if not await self._abandon_lookups():       # An operation that has ended meanwhile may have left one.
                 return
@@ -208,5 +209,6 @@ class Cluster:
         return True in [await lookup.abandon() for lookup in lookups]
 
     async def close(self) -> None:
+        self.writer.drop_overdue()
         await self.servers.close()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import KuduTimedOut
@@ -21,15 +21,14 @@ PAUSE_S_MAX: Final = 1.0
 class Deadline:
     """The deadline of one operation, by the clock of the running event loop. By default the operation begins now.
 
-    Once `is_given_up()`, it is over too, except for the RPCs that are in flight. `overdue` has the RPCs of earlier
-    writes that this one must not overtake, with the ids of their tablets (attempts.py).
+    Once `is_given_up()`, it is over too, except for the RPCs that are in flight.
     """
 
-    __slots__ = ("_loop", "_pauses", "at", "began_at", "is_given_up", "last_trouble", "overdue", "timeout_s")
+    __slots__ = ("_loop", "_pauses", "at", "began_at", "is_given_up", "last_trouble", "timeout_s")
 
     def __init__(self, timeout_s: float, began_at: float | None = None,
-                 is_given_up: Callable[[], bool] | None = None, overdue: dict[Any, str] | None = None) -> None:
-        self.is_given_up, self.overdue = is_given_up or _never, overdue
+                 is_given_up: Callable[[], bool] | None = None) -> None:
+        self.is_given_up = is_given_up or _never
         self._loop = asyncio.get_running_loop()
         self._pauses = 0
         self.timeout_s = timeout_s

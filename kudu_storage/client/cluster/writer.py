@@ -6,6 +6,7 @@
  B3  Rows whose tablet no longer exists are routed again, with a newer map.
  B4  An atomic batch is sent only if one tablet has all of its rows.
  B5  A request with conditions, or for a table with a version column, requires the feature flag CONDITIONAL_WRITES.
+ B6  Nothing is sent to a replica that has not yet responded to a write that was given up (attempts.py).
 Runs on the event loop. A batch must not change until its write has ended.
 """
 from __future__ import annotations
@@ -20,8 +21,16 @@ from kudu_storage._native.encoding.fields import bytes_field, field_prefix
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import Attempt, call_leader, has_missed_alteration, leads_no_more, response_of
+from kudu_storage.client.cluster.attempts import (
+    OVERDUE_S,
+    Attempt,
+    call_leader,
+    has_missed_alteration,
+    leads_no_more,
+    response_of,
+)
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.direct_calls import DIRECT_S
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
@@ -98,6 +107,12 @@ class Writer:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
+        self._overdue: dict[Attempt, str] = {}      # B6, with the ids of their tablets
+
+    def drop_overdue(self) -> None:
+        """Cancel the RPCs of the writes that were given up, so that closing their connections does not wait."""
+        while self._overdue:
+            self._overdue.popitem()[0].abort()
 
     async def write(self, table: TableInfo, batch: RowBatch, deadline: Deadline,
                     conditions: BatchConditions | None = None) -> Written:
@@ -129,12 +144,16 @@ class Writer:
         try:
             if batch.count > _DIRECT_ROWS_MAX or (route := cluster.direct_route(table, batch)) is None:
                 return None
+            # Only the coroutine observes the timeout, and it may take over as late as DIRECT_S.
+            if timeout_s < DIRECT_S or (self._overdue and route.tablet.id in self._overdue.values()):
+                return None
             propagated = cluster.propagation.timestamp_for(route.tablet, route.server)
             extra = b"" if conditions is None else conditions.request_field(route.part)
             message = _write_request(table, route.tablet, route.part, propagated, cluster.authz_token(table.id), extra)
             request = cluster.request_ids.begin()
-            attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s, propagated=propagated,
-                              request_id=cluster.request_ids.attempt(request, 0), required_flags=_flags(table, extra))
+            attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s + OVERDUE_S,
+                              propagated=propagated, request_id=cluster.request_ids.attempt(request, 0),
+                              required_flags=_flags(table, extra))
         except (RpcError, InvalidArgument):     # nothing was sent
             if request is not None:
                 cluster.request_ids.end(request)
@@ -159,7 +178,8 @@ class Writer:
                                       deadline)
 
     def release(self, sent: SentWrite) -> None:
-        sent.attempt.cancel()
+        if sent.attempt.outcome is None:
+            sent.attempt.keep_in(self._overdue, sent.route.tablet.id)
         self._cluster.request_ids.end(sent.request)
 
     # -- routing and retries -------------------------------------------------------------------------------------------
@@ -256,11 +276,11 @@ class Writer:
         attempt = 0
         extra = b"" if conditions is None else conditions.request_field(part)
         if extra and deadline.left_s > CONDITIONAL_RETRY_S:
-            deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up, overdue=deadline.overdue)
+            deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up)
         while True:
             if first is not None and not attempt:
                 server, propagated = first.server, first.propagated
-                calling = response_of(first, cluster.locations, tablet, _WRITE, deadline)
+                calling = response_of(first, cluster.locations, tablet, _WRITE, deadline, self._overdue)
             elif (leader := await cluster.locations.leader_of(tablet, deadline, what)) is not None:
                 if deadline.is_given_up():
                     raise deadline.expired(what)
@@ -268,7 +288,7 @@ class Writer:
                 message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id), extra)
                 calling = call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,
                                       request_id=cluster.request_ids.attempt(request, attempt),
-                                      required_flags=_flags(table, extra))
+                                      required_flags=_flags(table, extra), overdue=self._overdue)
             else:
                 return None
             try:
