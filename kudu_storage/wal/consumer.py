@@ -48,6 +48,7 @@ class ConsumedLog(Protocol):
     """What a consumer needs of its log."""
 
     _path: str
+    _unstored: tuple[Consumer, ...]
 
     @property
     def _closed(self) -> bool: ...
@@ -84,8 +85,12 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
 
     def _store(self, log: ConsumedLog) -> None:
         with limited(self._timeout):
+            self._store_patiently(log)
+
+    def _store_patiently(self, log: ConsumedLog) -> None:
+        if not self._is_stored:
             log._consumer_position(self.name, self._from_index)
-        self._is_stored = True
+            self._is_stored = True
 
     def _store_later(self, log: ConsumedLog) -> None:
         """Store it once the stopped process goes on, even if nothing reads it. The first step raises any error."""
@@ -93,13 +98,15 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
 
         async def store() -> None:
             with contextlib.suppress(KuduStorageError):
-                await withdrawable(self._store, log)
+                await withdrawable(self._store_patiently, log)
 
         def report(_: object) -> None:
+            log._unstored = tuple(other for other in log._unstored if other is not self)
             if not self._is_stored:
                 _log.warning("%s: consumer %s may not be stored, because another process was stopped", log._path,
                              self.name)
 
+        log._unstored += (self,)
         start_task(store(), name="store a consumer").add_done_callback(report)
 
     def commit(self, entry: Entry | None = None) -> None:
