@@ -143,7 +143,7 @@ class Dispatcher:
         return parsed
 
     def _writer(self, statement: SqlStatement) -> RowWriter:
-        return RowWriter(self._connection, self._catalog, statement, self._check_interrupt)
+        return RowWriter(self._connection, self._catalog, statement, self._check_interrupt, self._find_target)
 
     def _with_descriptions(self, statement: SqlStatement) -> Script:
         """Replace each DESCRIBE of a Kudu table, also as a subquery."""

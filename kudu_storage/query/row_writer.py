@@ -6,8 +6,9 @@ O2  That query is bound once and run once, so its input may be a pipe. Its types
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.errors import InvalidArgument
@@ -18,7 +19,7 @@ from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_qu
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
 from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
 from kudu_storage.query.interrupts import interruptible
-from kudu_storage.query.rounded_inputs import has_fraction_as_text, refuse_nanoseconds, refuse_rounded_text
+from kudu_storage.query.rounded_inputs import may_be_rounded, refuse_rounded
 from kudu_storage.query.row_stream import (
     NOTHING_WRITTEN,
     RowStream,
@@ -51,17 +52,13 @@ class RowWriter:
     """Writes for one statement of a connection. The methods return the number of rows."""
 
     def __init__(self, connection: SqlConnection, catalog: WritableCatalog, statement: SqlStatement,
-                 check_interrupt: Callable[[], None]) -> None:
+                 check_interrupt: Callable[[], None], find_table: Callable[[Sequence[str]], str | None]) -> None:
         self._connection, self._catalog, self._statement = connection, catalog, statement
-        self._check_interrupt = check_interrupt
+        self._check_interrupt, self._find_table = check_interrupt, find_table
 
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
         target = self._catalog.open_for_writing(parsed.table)
         query = row_query(parsed, self._schema(target))
-        if isinstance(parsed, Change) and has_fraction_as_text(self._statement, values):
-            with _before_writing():
-                if (tree := self._connection._database.definitions.tree_of(query.text)) and "where_clause" in tree:
-                    refuse_rounded_text(tree["where_clause"], parsed.alias, self._schema(target), values)
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
         has_numbers = any(column.type.name not in _WITHOUT_NUMBERS for column in converted)
@@ -88,6 +85,9 @@ class RowWriter:
     def _schema(self, target: Target) -> Schema:
         return self._connection._as_read(target.source).schema
 
+    def _find_schema(self, path: Sequence[str]) -> Schema | None:
+        return None if (name := self._find_table(path)) is None else self._catalog.open(name).schema
+
     def _converter(self, has_times: bool) -> Converter:
         duckdbs = self._connection._connection
         return Converter(duckdbs.cursor, self._connection._time_zone() if has_times else "UTC")
@@ -98,7 +98,10 @@ class RowWriter:
         """Yield a `pyarrow.RecordBatchReader` of the query's result (O2)."""
         connection = self._connection
         with _before_writing():
-            refuse_nanoseconds(values.values())
+            if may_be_rounded(self._statement, values):
+                with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field (syntax.X1)
+                    refuse_rounded(connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
+                                   values)
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
