@@ -111,6 +111,7 @@ def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str
 def _given_fields(model: Model) -> set[str]:
     """pydantic does not notice when a default is changed in place, as by `model.tags.append()`."""
     from kudu_storage.schema.field_types import fields_of, is_model
+    from kudu_storage.schema.round_trips import check_unchanged_default
 
     cls: Any = type(model)
     given = set(model.model_fields_set)
@@ -122,6 +123,8 @@ def _given_fields(model: Model) -> set[str]:
                     given.add(field.name)
             elif field.default is not None and value != field.default:
                 given.add(field.name)
+            elif field.default is None and cls.model_fields[field.name].default_factory is not None:
+                check_unchanged_default(model, field)
     return given
 
 
@@ -145,5 +148,7 @@ def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[st
                 if column is not None:
                     written.append((field, column, value))
     if only != set():
+        if not isinstance(record, tuple):
+            round_trips.check_cells(values, schema)
         round_trips.check_round_trip(record, written)
     return values

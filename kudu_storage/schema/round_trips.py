@@ -13,15 +13,43 @@ from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, Unsupported
-from kudu_storage.schema.cell_rules import fitting_value
+from kudu_storage.schema.cell_rules import NOT_UTF8, PYTHON_TYPES, fitting_value, refusal
 from kudu_storage.schema.field_types import Field, FieldType, fields_of
 from kudu_storage.schema.field_values import objects_of, reader_of, stored_value, to_json
 from kudu_storage.schema.plain_values import is_nan, plain_value
 
 if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+    from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
+
+
+def check_cells(values: Mapping[str, Any], schema: Schema) -> None:
+    """Refuse the values of an object that other rows store with a warning, because earlier releases did."""
+    for column in schema.columns:
+        if (value := values.get(column.name)) is None:
+            continue
+        if column.length or type(value) is not PYTHON_TYPES[column.type.name]:
+            value = fitting_value(column, value)
+        if type(value) is str and not value.isascii():
+            try:
+                value.encode()
+            except UnicodeEncodeError:
+                raise refusal(column, value, ValueError(NOT_UTF8)) from None
+
+
+def check_unchanged_default(model: Any, field: Field) -> None:
+    """Refuse to leave a field out of an update if it differs from what its default_factory returns now.
+
+    Either it was changed in place and must be written, or the factory's results vary and it must not be.
+    """
+    info = type(model).model_fields[field.name]
+    takes_data = getattr(info, "default_factory_takes_validated_data", False)
+    default = info.default_factory(dict(model)) if takes_data else info.default_factory()
+    if (value := getattr(model, field.name)) != default and stored_value(field, value) != stored_value(field, default):
+        raise InvalidArgument(f"field {field.name!r} of this {type(model).__name__} was never assigned, but differs "
+                              "from the result of its default_factory",
+                              advice="assign the field to write it, or update with a model or a dict that lacks it")
 
 
 def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, Any]]) -> None:

@@ -297,9 +297,50 @@ def test_sql_changes_no_row_for_a_value_that_duckdb_would_round(new_table):
     for condition, *params in [("k = ?", "7.6"), ("'76e-1' = X.K",), ("k IN (1, ' 7.6')",), ("t = ?", later),
                                ("s = '' OR k BETWEEN '8.4' AND 9",), ("price = '7.55'",), ("t IN ?", [later])]:
         for statement in ("DELETE FROM {} x", "UPDATE {} x SET s = ''"):
-            with pytest.raises(InvalidArgument, match=r"not an integer|scale 1|lose digits"):
+            with pytest.raises(InvalidArgument, match="lose digits"):
                 sql(table, f"{statement} WHERE {condition}", params=params)
     assert table.to_rows() == [row]
     sql(table, "DELETE FROM {} x USING (SELECT 7.6 AS k) y WHERE x.k = '8.0' AND y.k = '7.6' AND s = '7.6' "
                "AND price = '7.60' AND x.k > 7.6 AND EXISTS (FROM (SELECT 7.6 AS k) WHERE k = '7.6')")
     assert table.count() == 0
+
+
+@pytest.mark.slow
+def test_sql_refuses_rounded_text_at_any_depth(new_table):
+    pytest.importorskip("duckdb")
+    table = new_table({"k": "int8 key", "n": "int8"})
+    table.insert((8, 0))
+    for statement in ("DELETE FROM {0} WHERE k IN (SELECT k FROM main.{0} WHERE k = '7.6')",
+                      "DELETE FROM {0} x WHERE EXISTS (FROM range(1) WHERE x.k = '7.6')",
+                      "DELETE FROM {0} x USING {0} y JOIN range(1) ON y.k = '7.6' WHERE x.k = y.k",
+                      "WITH c AS (FROM {0} WHERE k = '7.6') DELETE FROM {0} WHERE k IN (SELECT k FROM c)",
+                      "UPDATE {0} SET n = CASE k WHEN '7.6' THEN 1 END",
+                      "UPSERT INTO {0} SELECT k, 1 FROM {0} a JOIN {0} b USING (k) WHERE k = '7.6'"):
+        with pytest.raises(InvalidArgument, match="rounds it to 8"):
+            sql(table, statement)
+    assert table.to_rows() == [(8, 0)]
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_sql_takes_what_rounding_cannot_affect(new_table):
+    pandas, _ = map(pytest.importorskip, ("pandas", "duckdb"))
+    table, later = new_table({"k": "int8 key", "n": "int8", "t": "timestamp"}), pandas.Timestamp(1, tz="UTC")
+    table.insert((8, 0, 0))
+    for number, (condition, *params) in enumerate([
+            ("k < '8.5' AND '7.4' < k AND k BETWEEN '7.6' AND '8.4'",), ("k NOT IN ('7.6', 1.5)",),
+            ("t <= ?", later), ("t::DATE = ?::DATE", later), ("list_filter([7.6], lambda k: k = '7.6') <> []",),
+            ("EXISTS (WITH {0} AS (SELECT 7.6 AS k) FROM {0} WHERE {0}.k = '7.6')",),
+            ("EXISTS (FROM (SELECT 7.6 AS k) SEMI JOIN {0} y ON y.k = 8 WHERE k = '7.6')",),
+            ("EXISTS (FROM (SELECT 7.6 AS k) LEFT JOIN {0} y USING (k) WHERE k = '7.6')",)], 1):
+        sql(table, "UPDATE {0} SET n = n + 1 WHERE " + condition, params=params)
+        assert table.get(8)["n"] == number
+
+
+@pytest.mark.parametrize(("kind", "value"), [("varchar(2)", "abc"), ("int8", 3.9), ("date", NOON),
+                                             ("double", 2**53 + 1), ("string", "caf\udce9")])
+def test_an_object_is_refused_where_other_rows_warn(new_table, kind, value):
+    table = new_table({"k": "int8 key", "v": kind})
+    record = make_dataclass("Record", [("k", int), ("v", type(value))])(1, value)
+    with pytest.raises(InvalidArgument, match="column 'v'"):
+        table.new_session().apply(table.new_upsert(record))

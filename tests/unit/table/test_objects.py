@@ -270,3 +270,17 @@ def test_an_update_writes_an_assignment_within_a_default_model(create):
     ada.settings.theme = "dark"
     tablet.update_many([ada, user(n=2)])
     assert tablet.get(1) == (1, 2, '{"theme":"dark"}')
+
+
+def test_an_update_does_not_drop_a_change_to_the_result_of_a_default_factory(create):
+    pydantic = pytest.importorskip("pydantic")
+    for_all, for_one = (pydantic.Field(default_factory=make) for make in (lambda: ["user"], lambda data: [data["id"]]))
+    user = pydantic.create_model("User", id=(int, 1), n=(int, 0), roles=(list[str], for_all), ids=(list[int], for_one))
+    tablet, ada = create({"id": "int64 key", "n": "int64", "roles": "string", "ids": "string"}), user(n=1)
+    tablet.insert(ada)
+    ada.roles.append("admin")
+    with pytest.raises(InvalidArgument, match="'roles' of this User was never assigned"):
+        tablet.update(ada)
+    ada.roles = ada.roles
+    tablet.update_many([ada, user(n=2)])
+    assert tablet.get(1) == (1, 2, '["user","admin"]', "[1]")
