@@ -45,6 +45,10 @@ class AsyncTransaction:
         """Return the row with this primary key as the transaction's writes leave it, or None."""
         return await self._call(self._transaction.get, key)
 
+    async def get_object(self, cls: type[_T], key: Any) -> _T | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        return None if (row := await self.get(key)) is None else row.as_object(cls)
+
     async def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
                    limit: int | None = None) -> ScanResult:
         """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""

@@ -6,7 +6,7 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
 
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 # Looking up an enum's member for each row is slow.
 _INSERT: Final = RowOp.INSERT
 _UPSERT: Final = RowOp.UPSERT
+_T = TypeVar("_T")
 
 
 class Staging(Protocol):
@@ -68,6 +69,10 @@ class Transaction(GuardedBlock):
         """Return the row with this primary key as the transaction's writes leave it, or None."""
         with self._lock:
             return self._open().get(key)
+
+    def get_object(self, cls: type[_T], key: Any) -> _T | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        return None if (row := self.get(key)) is None else row.as_object(cls)
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> ScanResult:

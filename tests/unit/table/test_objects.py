@@ -284,3 +284,10 @@ def test_an_update_does_not_drop_a_change_to_the_result_of_a_default_factory(cre
     ada.roles = ada.roles
     tablet.update_many([ada, user(n=2)])
     assert tablet.get(1) == (1, 2, '["user","admin"]', "[1]")
+
+
+def test_a_transaction_reads_objects(create):
+    tablet, item = create({"id": "int64 key"}), collections.namedtuple("Item", "id")
+    with tablet.transaction() as transaction:
+        transaction.insert(item(1))
+        assert transaction.get_object(item, 1).id == 1 and transaction.get_object(item, 2) is None
