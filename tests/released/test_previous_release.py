@@ -31,6 +31,8 @@ ADAPTED = [
      '.cast("date32")}, pyarrow.schema([pyarrow.field("day", "date32", metadata={"kudu.type": "DATE"})])))'),
     # This one lists the blocking methods that asyncio does not need, and cannot know a later one.
     ("tests/local/test_asyncio_client.py", '"read_next_batch_tuples"}', '"read_next_batch_tuples", "rows"}'),
+    # This one compares its release's manual with all methods, which must leave out the later ones.
+    ("tests/unit/docs/test_table_differences.py", 'if not name.startswith("_")', 'if f"`{name}`" in PAGE.read_text()'),
     # These two have a race instead: on newer Pythons, a call can have ended before it is cancelled.
     ("tests/unit/embedded/test_async_tablet.py",
      "cancelled.cancel()\n        assert [key async",
