@@ -85,6 +85,7 @@ class ClientConnection(Calling):
         self._open_task: asyncio.Task[None] | None = None
         self._setup_timer: asyncio.TimerHandle | None = None
         self._idle_timer: asyncio.TimerHandle | None = None
+        self._overdue_ids: set[int] = set()     # of calls that stay in flight although their callers have given up
 
     # -- what can be asked ---------------------------------------------------------------------------------------------
     @property
@@ -114,6 +115,12 @@ class ClientConnection(Calling):
     def is_in_flight(self, call: Call) -> bool:
         """Whether the call has no outcome yet and was not cancelled."""
         return self._calls.get(call.call_id) is call
+
+    def _mark_overdue(self, call: Call) -> None:
+        self._overdue_ids = self._calls.keys() & self._overdue_ids | {call.call_id}
+
+    def _is_awaited(self, call: Call) -> bool:
+        return self.is_in_flight(call) and call.call_id not in self._overdue_ids
 
     async def opened(self) -> None:
         """Wait until the connection is open, or raise the error that prevented it."""

@@ -92,5 +92,5 @@ class SilenceWatch:
         """Calls that have missed their deadlines or were cancelled no longer excuse a late response."""
         if self._probed_at is None:
             return False
-        ahead_bytes = sum(call.size_bytes for call in self._ahead_of_probe if self._connection.is_in_flight(call))
+        ahead_bytes = sum(call.size_bytes for call in self._ahead_of_probe if self._connection._is_awaited(call))
         return self._probed_at + ahead_bytes / SLOW_NETWORK_BYTES_PER_S <= due_before

@@ -5,7 +5,8 @@ is no response, the caller therefore asks the master periodically who the leader
 
 Kudu's servers handle the requests of one connection concurrently, so a write that has timed out could replace the next
 one. The same holds if its caller was interrupted. Its RPC therefore stays open as an overdue one, and the client's next
-writes to that replica wait for the response.
+writes to that replica wait for the response. The server still gets the caller's timeout, by which it orders its queue
+and drops expired requests.
 """
 from __future__ import annotations
 
@@ -38,7 +39,8 @@ class Attempt:
     __slots__ = ("_call", "_waiters", "channel", "connection", "on_outcome", "outcome", "propagated", "server")
 
     def __init__(self, channel: Channel, server: TabletServer, method: Method, message: Payload, timeout_s: float, *,
-                 required_flags: Sequence[int] = (), request_id: bytes = b"", propagated: int = 0) -> None:
+                 required_flags: Sequence[int] = (), request_id: bytes = b"", propagated: int = 0,
+                 is_write: bool = False) -> None:
         self.channel, self.server, self.propagated = channel, server, propagated
         self._waiters: dict[asyncio.Future[None], None] = {}
         self.outcome: Reply | RpcError | None = None
@@ -46,6 +48,8 @@ class Attempt:
         self._call: Call | None = channel.start_call(method, message, self._take, timeout_s=timeout_s,
                                                      required_flags=required_flags, request_id=request_id)
         self.connection = channel.connection
+        if is_write:
+            self._call._prolong(OVERDUE_S)
 
     def _take(self, outcome: Reply | RpcError) -> None:
         notify, self.outcome = self.on_outcome, outcome
@@ -76,6 +80,8 @@ class Attempt:
 
         if self._call is not None and self._call.started:
             overdue[self], self.on_outcome = tablet_id, forget
+            assert self.connection is not None
+            self.connection._mark_overdue(self._call)
         else:
             self.cancel()
 
@@ -103,9 +109,8 @@ async def call_leader(servers: Servers, locations: Locations, tablet: Tablet, se
     """Send an RPC, and await it with response_of(). A write passes the overdue RPCs, with their tablets' ids."""
     if overdue:
         await _await_overdue(overdue, locations, tablet, server, method, deadline)
-    attempt = Attempt(servers.channel(server.address), server, method, message,
-                      deadline.left_s + (0 if overdue is None else OVERDUE_S),
-                      required_flags=required_flags, request_id=request_id)
+    attempt = Attempt(servers.channel(server.address), server, method, message, deadline.left_s,
+                      required_flags=required_flags, request_id=request_id, is_write=overdue is not None)
     return await response_of(attempt, locations, tablet, method, deadline, overdue)
 
 
@@ -113,6 +118,9 @@ async def _await_overdue(overdue: dict[Attempt, str], locations: Locations, tabl
                          method: Method, deadline: Deadline) -> None:
     for earlier, tablet_id in list(overdue.items()):
         if tablet_id != tablet.id or earlier.server.uuid != server.uuid or earlier.server.address != server.address:
+            continue
+        if earlier.channel.connection is not earlier.connection:
+            earlier.abort()
             continue
         try:
             await response_of(earlier, locations, tablet, method, deadline, overdue)

@@ -21,14 +21,7 @@ from kudu_storage._native.encoding.fields import bytes_field, field_prefix
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage.client.cluster import statuses
-from kudu_storage.client.cluster.attempts import (
-    OVERDUE_S,
-    Attempt,
-    call_leader,
-    has_missed_alteration,
-    leads_no_more,
-    response_of,
-)
+from kudu_storage.client.cluster.attempts import Attempt, call_leader, has_missed_alteration, leads_no_more, response_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import DIRECT_S
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
@@ -151,7 +144,7 @@ class Writer:
             extra = b"" if conditions is None else conditions.request_field(route.part)
             message = _write_request(table, route.tablet, route.part, propagated, cluster.authz_token(table.id), extra)
             request = cluster.request_ids.begin()
-            attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s + OVERDUE_S,
+            attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s, is_write=True,
                               propagated=propagated, request_id=cluster.request_ids.attempt(request, 0),
                               required_flags=_flags(table, extra))
         except (RpcError, InvalidArgument):     # nothing was sent

@@ -31,6 +31,8 @@ class Call(Outgoing):
         Returns:
             False if `on_done` has already been called.
         """
+    def _prolong(self, extra_s: float) -> None:
+        """Wait this much longer for the response than the timeout that the server gets."""
 
 class Calling(Side):
     """The native base of ClientConnection, which runs for each RPC.

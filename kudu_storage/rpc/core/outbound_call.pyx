@@ -37,6 +37,12 @@ cdef class Call(Outgoing):
         """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""
         return self.connection.forget(self)
 
+    def _prolong(self, double extra_s):
+        cdef Calling connection = self.connection
+        if self.tick >= 0 and connection._calls.get(self.call_id) is self:
+            connection._deadlines.discard(self.call_id, self.tick)
+            self.tick = connection._deadlines.add(self.call_id, self.tick / TICKS_PER_S + extra_s)
+
 
 cdef class Calling(Side):
     """The native base of ClientConnection, which runs for each RPC. See outbound_call.pyi."""
