@@ -5,7 +5,6 @@ lock is held, because the previous reader may commit until then.
 """
 from __future__ import annotations
 
-import contextlib
 import fcntl
 import math
 import os
@@ -17,23 +16,13 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.background.blocking import withdrawable
-from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import (
-    DiskError,
-    InvalidArgument,
-    KuduStorageError,
-    LogClosed,
-    NotFound,
-    NotYetWritten,
-    WrongType,
-)
+from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
 from kudu_storage.wal.asyncio_support import sleep
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.stopped_waits import unless_stopped
 
-_log = get_logger(__name__)
 # How often a reader that waits for its turn tries the lock. A blocking flock() could be neither cancelled nor timed.
 _POLL_S: Final = 0.1
 
@@ -48,7 +37,6 @@ class ConsumedLog(Protocol):
     """What a consumer needs of its log."""
 
     _path: str
-    _unstored: tuple[Consumer, ...]
 
     @property
     def _closed(self) -> bool: ...
@@ -80,34 +68,9 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         self._turn: LockFile | None = None
         self._follower: Follower | None = None
         self._last: tuple[int, int] | None = None       # the index and timestamp of the entry that was returned last
-        self._from_index, self._is_stored = from_index, False
-        unless_stopped(lambda: self._store(log), log._holder_pid, log._path, instead=lambda: self._store_later(log))
-
-    def _store(self, log: ConsumedLog) -> None:
         with limited(self._timeout):
-            self._store_patiently(log)
-
-    def _store_patiently(self, log: ConsumedLog) -> None:
-        if not self._is_stored:
-            log._consumer_position(self.name, self._from_index)
-            self._is_stored = True
-
-    def _store_later(self, log: ConsumedLog) -> None:
-        """Store it once the stopped process goes on, even if nothing reads it. The first step raises any error."""
-        from kudu_storage.background.tasks import start_task
-
-        async def store() -> None:
-            with contextlib.suppress(KuduStorageError):
-                await withdrawable(self._store_patiently, log)
-
-        def report(_: object) -> None:
-            log._unstored = tuple(other for other in log._unstored if other is not self)
-            if not self._is_stored:
-                _log.warning("%s: consumer %s may not be stored, because another process was stopped", log._path,
-                             self.name)
-
-        log._unstored += (self,)
-        start_task(store(), name="store a consumer").add_done_callback(report)
+            unless_stopped(lambda: log._consumer_position(name, from_index), log._holder_pid, log._path,
+                           advice="await log.aconsumer()")
 
     def commit(self, entry: Entry | None = None) -> None:
         """Durably record that all entries up to `entry` are processed. By default, that is the one returned last.
@@ -146,8 +109,6 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
     # -- reading -------------------------------------------------------------------------------------------------------
     def __next__(self) -> Entry:
         if self._follower is None:
-            if not self._is_stored and (log := self._log) is not None and not log._closed:
-                self._store(log)
             for pause_s in self._pauses():
                 time.sleep(pause_s)
         try:
@@ -161,8 +122,6 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
 
     async def __anext__(self) -> Entry:
         if self._follower is None:
-            if not self._is_stored and (log := self._log) is not None and not log._closed:
-                await withdrawable(self._store, log)
             for pause_s in self._pauses():
                 await sleep(pause_s)
         try:

@@ -8,21 +8,19 @@ import contextlib
 import os
 import threading
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import Collected, InvalidArgument, LogLocked, NotYetWritten
+from kudu_storage.errors import Collected, LogLocked, NotYetWritten
 from kudu_storage.wal.consumer import Consumer, take_turn
 from kudu_storage.wal.consumer_positions import ConsumerLag, ConsumerPositions, consumer_path, lags_of
 from kudu_storage.wal.log_reader import LogReading
 from kudu_storage.wal.readable_log import ReadableLog
 from kudu_storage.wal.tail_reader import LogFollower
-
-NEED_ALL_CONSUMERS: Final = ("gc", "gc_plan", "drop_consumer", "reset_consumer")
 
 
 class LogConsumers(ReadableLog):
@@ -31,8 +29,6 @@ class LogConsumers(ReadableLog):
     _consumers: ConsumerPositions
     _mutex: threading.RLock
     _reading: LogReading
-
-    _unstored: tuple[Consumer, ...] = ()
 
     if TYPE_CHECKING:
         _writer: LogWriter
@@ -55,6 +51,9 @@ class LogConsumers(ReadableLog):
                 existing one; `reset_consumer()` does.
             timeout: Seconds to wait for the turn to read, or for the next entry; None means no limit. A loop ends
                 without an error when it expires, and another loop continues where that one ended.
+
+        Raises:
+            WaitTimeout: In an event loop, it would wait for a stopped process. Use `aconsumer()` there.
         """
         return Consumer(self, name, from_index, timeout)
 
@@ -104,12 +103,6 @@ class LogConsumers(ReadableLog):
     def _holder_pid(self) -> int | None:
         """Return the other process that a look at the log's segments or consumers would wait for."""
         return None
-
-    def _store_consumers(self) -> None:
-        """Store those that a stopped process has held up, before a call whose effect depends on them."""
-        for consumer in self._unstored:
-            with contextlib.suppress(Collected, InvalidArgument, NotYetWritten):        # Its first step raises these.
-                consumer._store_patiently(self)
 
     def _consumer_position(self, name: str, from_index: int | None) -> int:
         self._require_open()

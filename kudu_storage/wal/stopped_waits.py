@@ -17,8 +17,8 @@ _T = TypeVar("_T")
 
 
 def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None], path: str,
-                   instead: Callable[[], _T] | None = None) -> _T:
-    """Return the call's result. If its wait has to end, return that of `instead`, or else raise WaitTimeout."""
+                   advice: str = "make it in `asyncio.to_thread()`") -> _T:
+    """Return the call's result. Raises WaitTimeout if its wait has to end."""
     if current_loop() is None:
         return call()
     began = ran_at = time.monotonic()
@@ -38,7 +38,5 @@ def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None],
     except WaitTimeout:
         if not has_given_up:
             raise
-    if instead is None:
-        raise WaitTimeout("this call would block the event loop, because it waits for a process that is stopped",
-                          path=path, advice="make the call in another thread")
-    return instead()
+    raise WaitTimeout("this call would block the event loop, because it waits for a process that is stopped",
+                      path=path, advice=advice)

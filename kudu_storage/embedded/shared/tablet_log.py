@@ -26,7 +26,6 @@ from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import Part
-from kudu_storage.wal.log_consumers import NEED_ALL_CONSUMERS
 from kudu_storage.wal.options import FSYNC, LogOptions
 from kudu_storage.wal.stopped_waits import unless_stopped
 from kudu_storage.wal.tail_reader import LogFollower
@@ -169,8 +168,6 @@ class TabletLog(Log):
         self._require_open()
 
     def _forward(self, name: str, *arguments: Any, **options: Any) -> Any:
-        if self._unstored and name in NEED_ALL_CONSUMERS:
-            self._store_consumers()
         if (service := self._membership.local) is not None:
             found = getattr(service.log, name)
             return found if name in log_service.PROPERTIES else found(*arguments, **options)

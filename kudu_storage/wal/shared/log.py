@@ -6,21 +6,18 @@ import contextlib
 import dataclasses
 import functools
 import os
-import time
 from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage._native.wal.writer import Append
-from kudu_storage.background.blocking import CLOSING_PATIENCE_S
 from kudu_storage.background.threads import refuse_eventlet
 from kudu_storage.common.refusals import refuse
-from kudu_storage.common.time_limits import given_up_when, limited
+from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError, LogClosed, Unsupported, WrongType
 from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.log_consumers import NEED_ALL_CONSUMERS
 from kudu_storage.wal.shared.files import Opening
 from kudu_storage.wal.shared.joined_log import JoinedLog
 from kudu_storage.wal.shared.layout import Lock
@@ -92,10 +89,6 @@ class SharedLog(Log):
         self._close_with(lambda log: log._close_for_task(timeout, is_quiet=is_quiet))
 
     def _close_with(self, close: Callable[[JoinedLog], None]) -> None:
-        if self._unstored:
-            until = time.monotonic() + CLOSING_PATIENCE_S
-            with contextlib.suppress(KuduStorageError), given_up_when(lambda: time.monotonic() >= until):
-                self._store_consumers()     # One that is left logs a warning.
         with self._joining.get():
             try:
                 close(self._joined)
@@ -148,8 +141,6 @@ class SharedLog(Log):
 def _method(name: str) -> Callable[..., Any]:
     @functools.wraps(getattr(Log, name))
     def forward(self: SharedLog, *arguments: Any, **options: Any) -> Any:
-        if self._unstored and name in NEED_ALL_CONSUMERS:
-            self._store_consumers()
         return getattr(self._log, name)(*arguments, **options)
 
     return forward

@@ -24,7 +24,6 @@ from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, LogClosed, RequestWithdrawn, TabletClosed, WaitTimeout
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.wal import stopped_waits
-from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.shared import joined_log
 from kudu_storage.wal.shared.layout import Lock
 
@@ -190,24 +189,13 @@ async def test_reports_and_new_consumers_do_not_wait_for_a_stopped_process(reque
         for report in log.stats, log.consumers, *properties:
             with pytest.raises(WaitTimeout, match="stopped"):
                 report()
-        log.consumer("unread")
-        consumer = log.consumer("mail")
-        assert time.monotonic() - began < 3
-    with consumer:
-        assert (await anext(consumer)).index == 1
-    await asyncio.to_thread(wait_until, lambda: "unread" in log.consumers())
-
-
-@simulated
-@pytest.mark.parametrize(("kind", "then"), [("log", "gc"), ("log", "close"), ("guest", "gc")])
-@in_loop
-async def test_a_consumer_that_was_held_up_is_stored_before_gc_and_closing(request, monkeypatch, kind, then):
-    log = request.getfixturevalue("log") if kind == "log" else request.getfixturevalue("guest").log
-    monkeypatch.setattr(stopped_waits, "is_stopped", lambda pid: True)
-    with rewriting(log) if kind == "log" else owner_stopped(monkeypatch):
-        log.consumer("mail")
-    getattr(log, then)()
-    assert os.path.exists(consumer_path(log.path, "mail"))
+        with pytest.raises(WaitTimeout, match="aconsumer"):
+            log.consumer("mail")
+        storing = asyncio.create_task(log.aconsumer("mail"))
+        await asyncio.wait([storing], timeout=0.5)
+        assert not storing.done() and time.monotonic() - began < 3
+    with await storing as consumer:
+        assert "mail" in log.consumers() and (await anext(consumer)).index == 1
 
 
 HOLDER = """
