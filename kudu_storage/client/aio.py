@@ -91,6 +91,7 @@ class Client(BaseClient):
         self._cluster: Cluster | None = None
         self._loop: asyncio.AbstractEventLoop | None = None         # that start() ran on
         self.write_queues: WeakMembers[WriteQueue] = WeakMembers()     # of its tables
+        self._has_failed = False        # An exception is ending its `async with` block.
         self._sql_threads: SqlThreads | None = None
         self._new_synchronous = functools.partial(
             SynchronousClient, self.master_addrs, admin_timeout * 1000, rpc_timeout * 1000,
@@ -134,7 +135,7 @@ class Client(BaseClient):
             self._sql_threads = None
             return
         _require_loop(self._loop)
-        await asyncio.gather(*(queue.flush() for queue in self.write_queues))
+        await asyncio.gather(*(queue.flush(awaits_streams=not self._has_failed) for queue in self.write_queues))
         cluster, self._cluster = self._cluster, None
         sql_threads, self._sql_threads = self._sql_threads, None
         try:
@@ -149,7 +150,11 @@ class Client(BaseClient):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
                         trace: TracebackType | None) -> None:
-        await self.close()
+        self._has_failed = kind is not None
+        try:
+            await self.close()
+        finally:
+            self._has_failed = False
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.start().__await__()

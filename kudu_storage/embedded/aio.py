@@ -169,7 +169,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         left_s: float | None = 0
         try:
             async with asyncio.timeout(timeout_s) as limit:
-                await queue.flush()
+                await queue.flush(awaits_streams=kind is None)
             left_s = None if (until := limit.when()) is None else until - queue.loop.time()
         except TimeoutError:
             raise WaitTimeout(f"the queued writes did not complete within {timeout_s:g} s",

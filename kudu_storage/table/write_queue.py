@@ -9,7 +9,9 @@ concurrent tasks share their round trips and syncs. A write of several steps, su
  F4  A turn runs in the task that awaits it, so a coroutine that is never awaited writes nothing. One that has not
      started when it is due loses its place, and takes a new one when it starts.
  F5  A stream whose source takes SOURCE_PATIENCE_S for a batch goes on beside the later writes, because that source may
-     be waiting for one of them.
+     be waiting for one of them. Closing waits only STREAM_END_S for it, because it may be endless.
+ F6  A cancelled stream asks its source for nothing more. The program's exit waits for a read that has begun, because a
+     daemon thread that wakes within pyarrow during the exit aborts the process.
 """
 from __future__ import annotations
 
@@ -39,6 +41,7 @@ Work = Callable[[], Coroutine[Any, Any, _T]]
 # Rows beyond it wait for a later request.
 BATCH_BYTES_MAX: Final = 4 * MIB
 SOURCE_PATIENCE_S: Final = 2.0
+STREAM_END_S: Final = 30.0
 # Each gather(), create_task() or wait_for() around a coroutine delays its start by one iteration of the event loop.
 _START_ITERATIONS: Final = 8
 _is_done: Final = asyncio.Future.done
@@ -60,6 +63,7 @@ class _Turn:
 
     admitted: asyncio.Future[None] | None = None    # None unless its task has had to wait
     reading_since: float | None = None              # The thread that reads its stream writes it.
+    rows: ArrowRows | None = None                   # while that thread reads them
 
     def __init__(self, queue: WriteQueue) -> None:
         self.queue = queue
@@ -76,11 +80,18 @@ class _Turn:
             self.ended.set_result(None)
 
     def fill(self, rows: ArrowRows, batch: RowBatch, *limits: int) -> bool:
-        self.reading_since = time.monotonic()
+        self.rows, self.reading_since = rows, time.monotonic()
         try:
-            return rows.fill(batch, *limits)
+            return self in self.queue._streams and rows.fill(batch, *limits)
         finally:
-            self.reading_since = None
+            self.rows = self.reading_since = None
+
+    def end_stream(self) -> None:
+        ended = self.queue._streams.pop(self)
+        if (rows := self.rows) is not None:
+            rows.stop()     # F6
+        if not self.queue.loop.is_closed():
+            ended.set_result(None)
 
 
 def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
@@ -113,6 +124,8 @@ async def _write_in_turn(turn: _Turn | None, queue_of_loop: Callable[[], WriteQu
         return result
     finally:
         turn.leave()
+        if turn in queue._streams:
+            turn.end_stream()
 
 
 class WriteQueue:
@@ -135,6 +148,7 @@ class WriteQueue:
         self._open: _Request | None = None                  # the last one that waits, if it can take more rows
         self._holder: _Turn | None = None                   # the turn that has begun
         self._given_up: set[asyncio.Future[Any]] = set()    # the requests that turns have left in flight
+        self._streams: dict[_Turn, asyncio.Future[None]] = {}       # the ends of those that have begun
         self._sender: asyncio.Task[None] | None = None
 
     def write(self, operation: WriteOperation, timeout_s: float | None) -> asyncio.Future[Any]:
@@ -177,7 +191,10 @@ class WriteQueue:
     def filler_of(self, data: object) -> Callable[..., bool]:
         """Return the `ArrowRows.fill` for the present turn's frame or stream (F5)."""
         is_independent = hasattr(type(data), "__len__") or isinstance(data, ArrowStream)
-        return ArrowRows.fill if is_independent or self._holder is None else self._holder.fill
+        if is_independent or self._holder is None:
+            return ArrowRows.fill
+        self._streams.setdefault(self._holder, self.loop.create_future())
+        return self._holder.fill
 
     def reading_check(self) -> Callable[[], bool]:
         """Return a function that tells any thread whether the present turn is waiting for its stream's source."""
@@ -188,11 +205,14 @@ class WriteQueue:
         """Record that a batch was written. Any thread may call it."""
         self.progressed_at = time.monotonic()
 
-    async def flush(self) -> None:
-        """Wait until all queued writes have their outcomes, or are given up."""
+    async def flush(self, *, awaits_streams: bool = True) -> None:
+        """Wait until all queued writes have their outcomes, or are given up, and then for the streams (F5)."""
         while pending := self._pending():
             self._start_sender()
             await asyncio.wait(pending)
+        if awaits_streams and self._streams:
+            await asyncio.wait(self._streams.values(), timeout=STREAM_END_S)
+            await self.flush(awaits_streams=False)
 
     def _pending(self) -> list[asyncio.Future[Any]]:
         futures = itertools.chain(self._running, *(write.futures for write in (self._holder, *self._waiting) if write))

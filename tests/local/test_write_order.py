@@ -4,21 +4,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import gc
 import inspect
 import itertools
 import queue
+import signal
 import threading
 import time
 
 import pyarrow
 import pytest
-from support.waiting import WAIT_S, in_loop
+from support.waiting import WAIT_S, in_loop, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
-from kudu_storage.errors import ClusterError, InvalidArgument, RowExists
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, RowExists
+from kudu_storage.rpc.channel import Channel
 from kudu_storage.table import write_queue
 
 pytestmark = pytest.mark.simulated_servers
@@ -256,6 +259,37 @@ async def test_all_table_objects_of_a_client_wait_for_a_timed_out_write(opened, 
         assert await stored(table) in (20, 21)
 
 
+@pytest.mark.parametrize("opened", ["cluster"], indirect=True)
+@in_loop
+async def test_the_server_gets_the_callers_timeout(opened, monkeypatch):
+    def record(*arguments, **options):
+        timeouts.append(options["timeout_s"])
+        return start_call(*arguments, **options)
+
+    timeouts, start_call = [], Channel.start_call
+    async with opened() as table:
+        monkeypatch.setattr(Channel, "start_call", record)
+        for write in WRITES.values():
+            await write(table, 1, timeout=20)
+        assert len(timeouts) >= len(WRITES) and max(timeouts) <= 20
+
+
+@pytest.mark.parametrize("opened", ["cluster"], indirect=True)
+@in_loop
+async def test_a_timed_out_write_does_not_excuse_the_silence_of_its_connection(opened, cluster):
+    async with opened() as table:
+        cluster.pause(*cluster.tservers)
+        try:
+            with pytest.raises(TimeoutError):
+                await WRITES["frame"](table, 1, timeout=0.1)
+            [attempt] = table.client.cluster.writer._overdue
+            watch = attempt.channel._watches[attempt.connection]
+            watch._probed_at, watch._ahead_of_probe = 0, attempt.connection.calls_in_flight()
+            assert watch._ahead_of_probe and watch._is_probe_overdue(0)
+        finally:
+            cluster.resume(*cluster.tservers)
+
+
 def flush_row(table, n, timeout):
     session = table.client.new_session(timeout_ms=int(timeout * 1000))
     session.apply(table.new_upsert({"id": 1, "n": n}))
@@ -283,6 +317,78 @@ def test_a_blocking_client_sends_nothing_after_a_timed_out_write_and_closes_at_o
             assert time.monotonic() - began < 5
         finally:
             cluster.resume(*cluster.tservers)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+@pytest.mark.parametrize("write", [WRITES["row"], WRITES["frame"], flush_row], ids=["row", "frame", "session"])
+def test_a_blocking_client_sends_nothing_after_an_interrupted_write(write, monkeypatch):
+    def interrupt_later(channel, *arguments, **options):
+        patch.undo()
+        channel._loop.call_later(0.01, signal.pthread_kill, threading.main_thread().ident, signal.SIGUSR1)
+        return channel.start_call(*arguments, **options)
+
+    with LocalCluster(1) as cluster, kudu.Client(cluster.master_addresses) as client, monkeypatch.context() as patch:
+        client.create_table("t", SCHEMA, kudu.Partitioning().add_hash_partitions("id", 2))
+        (table := client.table("t")).insert({"id": 1, "n": 0})
+        cluster.pause(*cluster.tservers)
+        handler = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+        try:
+            patch.setattr(Channel, "start_call", interrupt_later)
+            with pytest.raises(KeyboardInterrupt):
+                write(table, 1, timeout=WAIT_S)
+            with pytest.raises(ClusterError):
+                write(table, 100, timeout=0.1)
+        finally:
+            signal.signal(signal.SIGUSR1, handler)
+            cluster.resume(*cluster.tservers)
+        assert table.increment(1, {"n": 1}) == {"n": 2}
+
+
+@in_loop
+async def test_closing_completes_a_stream_that_later_writes_have_passed(opened, monkeypatch):
+    monkeypatch.setattr(write_queue, "SOURCE_PATIENCE_S", 0.01)
+    may_end = threading.Event()
+    async with opened() as table:
+        writing = asyncio.create_task(table.upsert_arrow(stream_after(lambda: may_end.wait(WAIT_S)), on_error="raise"))
+        await WRITES["row"](table, 1)
+        asyncio.get_running_loop().call_later(0.05, may_end.set)
+    assert writing.result() == 1
+
+
+@in_loop
+async def test_a_stream_that_outlasts_closing_fails(opened, monkeypatch):
+    monkeypatch.setattr(write_queue, "SOURCE_PATIENCE_S", 0.01)
+    monkeypatch.setattr(write_queue, "STREAM_END_S", 0.01)
+    may_end = threading.Event()
+    async with opened() as table:
+        writing = asyncio.create_task(table.upsert_arrow(stream_after(lambda: may_end.wait(WAIT_S)), timeout=0.1))
+    may_end.set()
+    with pytest.raises(KuduStorageError):
+        await writing
+
+
+@in_loop
+async def test_a_cancelled_stream_asks_its_source_for_nothing_more(opened):
+    def parts():
+        try:
+            is_reading.set()
+            may_go_on.wait(WAIT_S)
+            yield from source
+        finally:
+            has_ended.set()
+
+    is_reading, may_go_on, has_ended = (threading.Event() for _ in range(3))
+    source = iter([part := pyarrow.record_batch({"id": [0]})] * 3)
+    async with opened() as table:
+        writing = asyncio.create_task(table.upsert_arrow(pyarrow.RecordBatchReader.from_batches(part.schema, parts())))
+        await asyncio.to_thread(is_reading.wait, WAIT_S)
+        writing.cancel()
+        await asyncio.wait([writing])
+        may_go_on.set()
+        del writing
+        await asyncio.to_thread(wait_until, lambda: (gc.collect(), has_ended.is_set())[1])
+        assert len(list(source)) == 2 and await table.get(0) is None
 
 
 @in_loop

@@ -12,6 +12,8 @@ class ArrowRows:
     """
 
     def __init__(self, data: object, batch: RowBatch, op: int) -> None: ...
+    def stop(self) -> None:
+        """Ask the source for no further array. Any thread may call it."""
     def fill(self, batch: RowBatch, bytes_max: int, rows_max: int = ...) -> bool:
         """Put rows into the batch until it holds about `bytes_max` or `rows_max`. Return False at the stream's end.
 

@@ -198,6 +198,9 @@ cdef class ArrowRows:
         return InvalidArgument(f"the Arrow stream failed: {words}", intact=f"{self.rows} rows before")
 
     # -- rows ------------------------------------------------------------------------------------------------------
+    def stop(self):
+        self.ended = True
+
     def fill(self, RowBatch batch not None, size_t bytes_max, int64_t rows_max=2**62):
         cdef Fault fault
         cdef int64_t end
