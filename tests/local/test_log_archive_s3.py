@@ -190,6 +190,27 @@ def test_no_child_shuts_down_the_sdk_whose_threads_are_its_parents(tmp_path, add
     assert done.stdout == "s3\n7\n", done.stderr
 
 
+FORKING_WITH_C_OUTPUT = """
+import atexit, ctypes, os, sys
+from kudu_storage import Log
+libc, parent = ctypes.CDLL(None), os.getpid()
+libc.strdup.restype = ctypes.c_void_p
+atexit.register(lambda: os.getpid() == parent or libc.puts(b"late"))
+with Log.open("log", create=True, archive=sys.argv[1]) as log:
+    log.append(b"x")
+if not os.fork():
+    libc.__cxa_atexit(libc.puts, ctypes.c_void_p(libc.strdup(b"handler")), None)
+    sys.exit(7)
+print(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+def test_a_child_runs_its_own_c_exit_handlers_and_flushes_its_streams(tmp_path, address):
+    done = subprocess.run([sys.executable, "-c", FORKING_WITH_C_OUTPUT, address], cwd=tmp_path, text=True,
+                          capture_output=True, timeout=60, check=True)
+    assert done.stdout == "late\nhandler\n7\n", done.stderr
+
+
 FORKING = """
 import ctypes, os, sys
 from kudu_storage import Log

@@ -7,7 +7,7 @@ B1  A fork waits briefly for the requests in flight, and none begins meanwhile.
 B2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
 B3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
 B4  No child shuts its parent's AWS SDK down. That joins the parent's threads, whose ids the child's may have by then.
-    The C++ destructors must not run either, so the child ends when Python has.
+    The C++ destructors must not run either, so the child ends after its own C exit handlers and a flush of C's streams.
 """
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import os
 import sys
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -46,6 +46,7 @@ _requests: dict[object, tuple[int, float]] = {}     # the process of each, and w
 _forking: set[int] = set()                          # threads
 _open: weakref.WeakKeyDictionary[object, FileSystems] = weakref.WeakKeyDictionary()
 _inherited: set[FileSystems] = set()
+_in_child: list[Callable[[], object]] = []          # They register the exit handlers of B4.
 
 
 @contextlib.contextmanager
@@ -87,7 +88,10 @@ def _is_stuck() -> bool:
 
 @functools.cache
 def _watch_forks() -> None:
-    importlib.import_module("ctypes")
+    libc = importlib.import_module("ctypes").CDLL(None)
+    # The handler that was registered last runs first. Those of on_exit() get the exit status.
+    _in_child[:] = (functools.partial(libc.on_exit, libc._exit, None),
+                    functools.partial(libc["__cxa_atexit"], libc.fflush, None, None))
     atexit.register(_skip_shutdown_in_child, os.getpid())       # It runs before pyarrow's function.
     around_fork_in_parent(_before_fork, lambda: _forking.discard(_thread.get_ident()))
 
@@ -101,6 +105,8 @@ def _before_fork() -> None:
 
 def _abandon_parent() -> None:
     _forking.clear()
+    for register in _in_child:
+        register()
     for one in set(_open.values()) - _inherited:
         ctypes = sys.modules["ctypes"]
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # B2, also when the interpreter ends
@@ -108,13 +114,10 @@ def _abandon_parent() -> None:
 
 
 def _skip_shutdown_in_child(parent_pid: int) -> None:
-    """B4. The function that was registered last runs first, and gets the exit status."""
+    """B4."""
     if os.getpid() != parent_pid:
         notice_fork()       # for a fork without Python's hooks
         atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
-        libc = sys.modules["ctypes"].CDLL(None)
-        libc.fflush(None)
-        libc.on_exit(libc._exit, None)
 
 
 after_fork_in_child(_abandon_parent)
