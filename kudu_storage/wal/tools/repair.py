@@ -7,12 +7,13 @@ P1  The output is a prefix of the log: nothing is copied after the first positio
 P2  Intact segments are copied byte for byte. A corrupt one is truncated after its last valid entry, and gets a new
     footer only if others follow it. A header is changed only in a corrupt tablet id, so it still names its writer.
 P3  All files and their names are durable when repair() returns. Until then, the output's manifest requires a segment
-    that does not exist, so that nothing takes an interrupted repair for a log.
+    that does not exist, so that nothing takes an interrupted repair for a log. The next repair replaces it.
 P4  A shortened log records how far it had reached, so that a replica does not vote with less (R17).
 """
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
@@ -20,11 +21,12 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.files.encryption import content_offset
-from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.layout import LOG_INSTANCE, segment_name
 from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict
 from kudu_storage.fs.files.presence import is_file
 from kudu_storage.fs.files.replacement import replace_file, sync_path
@@ -133,12 +135,12 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
         flushed_until: Returns a timestamp after which no write of the log's tablet is flushed, or None (fill/plan.F2).
     """
     names = [arguments.path(source) for source in arguments.items(sources, "sources", "a list of paths")]
-    with OfflineLog(directory) as log:
+    with OfflineLog(directory) as log, contextlib.ExitStack() as locks:
         if log.manifest is not None and log.manifest.synced.sequence == UNFINISHED_SEQUENCE:
             raise InvalidArgument("this is the output of an unfinished repair", path=log.path,
                                   advice="repair the original log again")
         try:
-            report = _fill(log, out, names, flushed_until) if names else _copy_prefix(log, out)
+            report = _fill(log, out, names, flushed_until, locks) if names else _copy_prefix(log, out, locks)
             for name in _OWNER_FILES:
                 if is_file(path := os.path.join(log.path, name)):
                     sync_path(shutil.copy(path, out))
@@ -146,16 +148,16 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
             if isinstance(error, KuduStorageError):
                 raise
             raise DiskError(f"cannot repair the log: {error.strerror}", path=error.filename or log.path) from error
-    target = os.path.abspath(out)
-    for name, position in consumer_files(os.fspath(directory)).items():
-        NumberFile(consumer_path(target, name)).write(position.number, Disk())
-    if not report.complete:
-        record_former_end(target, highest_named(log.path), Disk())
-        if (manifest := _manifest_of(log)) is not None:
-            replace_file(os.path.join(target, _FORMER_MANIFEST), encode_manifest(manifest), verbatim=True)
-    _restrict_files(target, log)
-    sync_path(target)
-    remove_manifest(target, Disk())
+        target = os.path.abspath(out)
+        for name, position in consumer_files(os.fspath(directory)).items():
+            NumberFile(consumer_path(target, name)).write(position.number, Disk())
+        if not report.complete:
+            record_former_end(target, highest_named(log.path), Disk())
+            if (manifest := _manifest_of(log)) is not None:
+                replace_file(os.path.join(target, _FORMER_MANIFEST), encode_manifest(manifest), verbatim=True)
+        _restrict_files(target, log)
+        sync_path(target)
+        remove_manifest(target, Disk())
     return report
 
 
@@ -173,8 +175,8 @@ def _manifest_of(log: OfflineLog) -> LogManifest | None:
     return log.manifest or read_log_manifest(log.path, _FORMER_MANIFEST)
 
 
-def _copy_prefix(log: OfflineLog, out: str | os.PathLike[str]) -> RepairReport:
-    target = _prepare(log.path, out)
+def _copy_prefix(log: OfflineLog, out: str | os.PathLike[str], locks: contextlib.ExitStack) -> RepairReport:
+    target = _prepare(log.path, out, locks)
     pieces = []
     copied: list[tuple[SegmentCheck, _Plan]] = []
     files = list(log.check())
@@ -205,11 +207,11 @@ def _recorded_ends(log: OfflineLog) -> KnownEnds:
 
 
 def _fill(log: OfflineLog, out: str | os.PathLike[str], sources: list[str],
-          flushed_until: Callable[[], int | None]) -> FillReport:
+          flushed_until: Callable[[], int | None], locks: contextlib.ExitStack) -> FillReport:
     with contextlib.ExitStack() as stack:
         own, key = own_files(log.path), key_for_reading(log.path)
         copies = [files for source in sources for files in source_files(source, own, stack)]
-        target = _prepare(log.path, out, sources)
+        target = _prepare(log.path, out, locks, sources)
         plan = FillPlan(own, copies, _recorded_ends(log), flushed_until)
         pieces = {file.name: Piece(file.name, "left out", 0, 0, file.left_out or "") for file in log.check()}
         for draft in plan.drafts:
@@ -314,8 +316,9 @@ def _add_footer(file: SegmentCheck, plan: _Plan, target: str) -> None:
         rewrite_segment(copy, plan.bytes, [footer], Disk())
 
 
-def _prepare(directory: str, out: str | os.PathLike[str], sources: Iterable[str] = ()) -> str:
-    """Create the output directory, with the log's key if it has one."""
+def _prepare(directory: str, out: str | os.PathLike[str], locks: contextlib.ExitStack, sources: Iterable[str] = ()
+             ) -> str:
+    """Create and lock the output directory, with the log's key if it has one."""
     target, key = os.path.abspath(out), key_for_reading(directory)
     for source in map(os.path.realpath, (directory, *sources)):
         if os.path.commonpath([os.path.realpath(target), source]) == source:
@@ -324,8 +327,8 @@ def _prepare(directory: str, out: str | os.PathLike[str], sources: Iterable[str]
         allowed = Permissions.reaching(directory, seen_from=target)
         if target in make_parents(target, allowed, Disk()):
             restrict(target, allowed)
-        if set(os.listdir(target)) - {"lost+found"}:
-            raise InvalidArgument("the output directory is not empty", path=target, advice="name a new directory")
+        lock = locks.enter_context(LockFile(target, os.O_RDONLY | os.O_DIRECTORY))
+        _clear(target, lock)
     except OSError as error:
         cause = os.strerror(error.errno) if error.errno else error
         raise DiskError(f"cannot use the output directory: {cause}", path=target) from error
@@ -334,6 +337,25 @@ def _prepare(directory: str, out: str | os.PathLike[str], sources: Iterable[str]
     if key is not None:
         store_log_key(target, key.wrapped, Disk())
     return target
+
+
+def _clear(target: str, lock: LockFile) -> None:
+    """Remove what an interrupted repair has left, except its manifest (P3). Raises InvalidArgument for other files."""
+    try:
+        fcntl.flock(lock.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise InvalidArgument("the output directory is in use", path=target, advice="name a new directory") from None
+    except OSError:     # Some network file systems cannot lock a directory, so another repair may be running.
+        own: tuple[str, ...] = ()
+    else:
+        manifest = read_log_manifest(target)
+        is_unfinished = manifest is not None and manifest.synced.sequence == UNFINISHED_SEQUENCE
+        own = ("wal-", ".kudu", LOG_INSTANCE) if is_unfinished else (f"{MANIFEST_NAME}.",)
+    names = set(os.listdir(target)) - {"lost+found"}
+    if not all(name.startswith(own) and is_file(os.path.join(target, name)) for name in names):
+        raise InvalidArgument("the output directory is not empty", path=target, advice="name a new directory")
+    for name in names - {MANIFEST_NAME}:
+        os.unlink(os.path.join(target, name))
 
 
 def _copy(segment: Segment, target: str, size: int, total: int) -> None:

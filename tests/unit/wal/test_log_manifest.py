@@ -15,7 +15,14 @@ from support.waiting import wait_until
 
 from kudu_storage import Log, Tablet, rebuild, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.errors import CorruptionError, LogPoisoned, MissingOperations, MissingSegment, NoSpace
+from kudu_storage.errors import (
+    CorruptionError,
+    InvalidArgument,
+    LogPoisoned,
+    MissingOperations,
+    MissingSegment,
+    NoSpace,
+)
 from kudu_storage.wal.manifest import MANIFEST_NAME, read_log_manifest
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.survey import survey_log
@@ -273,13 +280,25 @@ def test_an_incomplete_repair_can_be_completed_until_it_is_opened(tmp_path: Path
     assert indexes(tmp_path / "short") == [1, 2, 3] and not list(tmp_path.glob("short/*.former"))
 
 
-def test_an_interrupted_repair_leaves_no_log(tmp_path: Path, monkeypatch) -> None:
+def test_an_interrupted_repair_leaves_no_log_and_can_be_repeated(tmp_path: Path, monkeypatch) -> None:
     filled(tmp_path / "log").close()
     monkeypatch.setattr("kudu_storage.wal.tools.repair._correct_tablet_id", lambda *_: sys.exit())
     with pytest.raises(SystemExit):
         repair(tmp_path / "log", tmp_path / "out")
     with pytest.raises(CorruptionError, match="unfinished repair"):
         Log.open(tmp_path / "out")
+
+    def require_refusal(why: str) -> None:
+        with pytest.raises(InvalidArgument, match=why):
+            repair(tmp_path / "log", tmp_path / "out")
+
+    (tmp_path / "out/notes").touch()
+    require_refusal("not empty")
+    (tmp_path / "out/notes").unlink()
+    monkeypatch.setattr("kudu_storage.wal.tools.repair._correct_tablet_id", lambda *_: require_refusal("in use"))
+    assert repair(tmp_path / "log", tmp_path / "out").complete
+    require_refusal("not empty")
+    assert indexes(tmp_path / "out") == list(range(1, 11))
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
