@@ -12,6 +12,7 @@ from typing import TypeAlias, cast
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.records import Record
+from kudu_storage.common import arguments
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.times import AGE_MAX_S, DURATION_EXAMPLES, duration_seconds
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, MissingKey, WrongType
@@ -47,6 +48,7 @@ def opened(location: AnyPath, key: Key, old_keys: Sequence[bytes] = ()) -> Itera
     """Offer the keys for the block, in which any OSError becomes a DiskError."""
     if isinstance(old_keys, bytes):
         raise WrongType("old_keys must be a list of keys, not one key")
+    old_keys = arguments.items(old_keys, "old_keys", "a list of keys")
     if old_keys and key is None:
         raise InvalidArgument("old keys require the current key too")
     with contextlib.ExitStack() as stack:
@@ -58,7 +60,7 @@ def opened(location: AnyPath, key: Key, old_keys: Sequence[bytes] = ()) -> Itera
         except OSError as error:
             if isinstance(error, KuduStorageError) or error.errno is None:
                 raise
-            failed = DiskError(f"cannot access a file: {error.strerror}", path=error.filename or str(repository.root))
+            failed = DiskError(f"cannot access a file: {error.strerror}", path=error.filename)
             failed.errno = error.errno
             raise failed from error
 

@@ -5,10 +5,12 @@ X2  The order is: retirements, records, packs, and each timeline's segments from
     deleted because no record or claim needs them, so the next run finishes what a killed one has begun.
 X3  A timeline keeps its last segment with operations, by which its log and other branches recognize it.
 X4  A timeline is shortened only if its directory has a backup, or it was retired.
+X5  It needs no space before it has freed some.
 """
 from __future__ import annotations
 
 import contextlib
+import errno
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -163,7 +165,7 @@ class _Deletion:
 
     def _retire(self, home: Location, branch: Branch) -> None:
         if not self._is_dry and not self._catalog.is_retired(branch):
-            self._repository.write(home / RETIRED / retirement_of(branch), b"\n")
+            self._repository.write(home / RETIRED / retirement_of(branch), b"")      # X5
 
     def _still_needed(self, own: Location) -> tuple[list[Record], set[str]]:
         """Return the backups of all names that are left or claimed, and the ids of those whose packs are unknown."""
@@ -210,12 +212,20 @@ class _Deletion:
             first -= 1
         runs = [old for run in timeline.runs if (old := range(run.start, min(run.stop, first)))]
         if runs and not self._is_dry:
-            marker = timeline.location / EXPIRED
-            if first > (segment_sequence((read(marker) or b"").decode("latin-1").strip()) or 0):
-                self._repository.write(marker, f"{segment_name(first)}\n".encode())
+            try:
+                self._mark_expired(timeline.location / EXPIRED, first)
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):     # X5
+                    raise
             for sequence in (sequence for run in runs for sequence in run):
                 self._repository.delete(timeline.location / segment_name(sequence))
+            self._mark_expired(timeline.location / EXPIRED, first)
         return sum(map(len, runs))
+
+    def _mark_expired(self, marker: Location, first: int) -> None:
+        """Keep a log that still has the earlier segments from archiving them again."""
+        if first > (segment_sequence((read(marker) or b"").decode("latin-1").strip()) or 0):
+            self._repository.write(marker, f"{segment_name(first)}\n".encode())
 
 
 def _first_for(record: Record, tablet_id: str) -> float:

@@ -54,6 +54,8 @@ class Repository:
             if str(home.parent) in make_parents(home, model, self._disk):       # Other services may share the root.
                 set_mode(home.parent, stat.S_IMODE(home.parent.parent.stat().st_mode))
             restrict(home, model)
+            for made in make_parents(home / RETIRED, model, self._disk):        # expiry.X5
+                restrict(made, model)
 
     def write(self, path: Location, data: bytes) -> None:
         """Write a file durably. It gets the owner of its directory, and no more readers."""
