@@ -1,6 +1,7 @@
 """The command `kudu-storage local_replica delete`, registered through an entry point."""
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ from kudu_storage.cli.unsafe import announce, with_dry_run
 
 if TYPE_CHECKING:
     from kudu_servers.tablet_manager.offline import Deletion
+    from kudu_storage.fs.roots import ServerRoots
 
 
 @click.command("delete", cls=OnlineCommand)
@@ -50,10 +52,29 @@ def delete(tablets: str, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: st
             for done, deletion in enumerate(planned):
                 if line.is_due():
                     line.show(f"deleted {done} of {len(planned)} tablet replicas")
-                files.remove(deletion.tablet_id, deletion.state, deletion.last)
+                with _telling_archive(deletion, roots):
+                    files.remove(deletion.tablet_id, deletion.state, deletion.last)
         finally:
             line.close()
     click.echo(f"deleted {len(planned)} tablet replicas.", err=True)
+
+
+@contextlib.contextmanager
+def _telling_archive(deletion: Deletion, roots: ServerRoots) -> Iterator[None]:
+    """Keep a restore from bringing back a tablet whose only replica the block deletes, or else warn."""
+    from kudu_storage.fs.files.layout import WALS
+    from kudu_storage.wal.archive.deletion import record_deletion
+    from kudu_storage.wal.archive_record import read_record
+
+    log, record = str(roots.wal_root / WALS / deletion.tablet_id), None
+    with contextlib.suppress(OSError):      # A replica that cannot be read can still be deleted.
+        record = read_record(log)
+    yield
+    with contextlib.suppress(OSError):
+        if record is None or not deletion.is_only_voter or record_deletion(log, record):
+            return
+    click.echo(f"warning: the archive does not know that tablet {deletion.tablet_id} is deleted, so a restore brings "
+               "it back until the next `kudu-storage archive backup`", err=True)
 
 
 def _losses(planned: Sequence[Deletion], clean: bool) -> Iterator[str]:

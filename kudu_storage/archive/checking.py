@@ -186,7 +186,8 @@ def _time_of(log: Path, index: int, if_collected: int) -> int | None:
 def _segment_problems(service: Service, source: Source, tablet_id: str) -> Iterator[str]:
     """Read each segment that continues a backup. A remote one is removed again at once."""
     first: dict[StoredTimeline, int] = {}
-    for _, end in starts_of(service, source, tablet_id):
+    ends = [end for _, end in starts_of(service, source, tablet_id)]
+    for end in ends:
         for timeline, sequences in (piece for route in source.logs[tablet_id].routes(end) for piece in route.pieces):
             first[timeline] = min(sequences.start, first.get(timeline, sequences.start))
     for timeline, start in first.items():
@@ -195,6 +196,9 @@ def _segment_problems(service: Service, source: Source, tablet_id: str) -> Itera
             try:
                 with open_segment(path) as segment:
                     verify_segment(segment, tablet_id, lambda: None)
+            except MissingKey:
+                if sequence > min(end.sequence for end in ends):        # history/segments.V5
+                    raise
             except (CorruptionError, Unsupported) as error:
                 yield f"{timeline.name_of(sequence)} is corrupt: {error.detail}"
             if not isinstance(timeline.location, Path):

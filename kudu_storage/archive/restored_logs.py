@@ -12,6 +12,7 @@ from kudu_storage.archive import access
 from kudu_storage.archive.catalog import Catalog, later_logs
 from kudu_storage.archive.listing import first_timestamp
 from kudu_storage.archive.sources import Source
+from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import time_text, to_datetime
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment, NotFound
@@ -23,8 +24,10 @@ from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.wal.archive.deletion import parse_deletion
 from kudu_storage.wal.archive.history import History
 from kudu_storage.wal.archive.history.continuation import Archive, Continuation, tablet_id_in
+from kudu_storage.wal.archive.layout import DELETED
 from kudu_storage.wal.backup.manifest import MANIFEST
 from kudu_storage.wal.reader import list_segments
 
@@ -104,11 +107,32 @@ class RestoredLogs:
             own = {files.tablet_id: files for files in find_tablets(root)}
             self._archive.check_arguments(files.wal_dir for files in own.values())
             wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
-            self._require_distinct_names(wanted, own)
+            if self._options.tables is None:
+                wanted = self._without_deleted(wanted, record)
             self.warnings += [f"tablet {one} is restored, but {self._options.surviving} has dropped or lost it"
                               for one in wanted if self._surviving and one not in self._surviving]
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
-            return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
+            try:
+                return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
+            except InvalidArgument:     # Only the replay shows whether a table was renamed in time.
+                self._require_distinct_names(wanted, own)
+                raise
+
+    def _without_deleted(self, tablet_ids: list[str], record: Record) -> list[str]:
+        """Leave out the tablets that were deleted between the backup and the requested time, and not used again."""
+        left, at = [], self._options.at
+        for tablet_id in tablet_ids:
+            branches = self._archive.history(tablet_id).branches if self._archive.has(tablet_id) else []
+            deleted = parse_deletion(read(branches[-1].timeline.location / DELETED) or b"") if branches else 0
+            if deleted > record.started and deleted > branches[-1].end_timestamp and (at is None or at > deleted) \
+                    and self._options.timeline is None:
+                self.warnings.append(f"tablet {tablet_id} is left out: it was deleted at {time_text(deleted)}")
+            else:
+                left.append(tablet_id)
+        if not left:
+            raise NotFound("all tables of the directory were deleted",
+                           advice=f"an earlier time, or `archive restore --table` with {', '.join(tablet_ids)}")
+        return left
 
     def _later_tablets(self, record: Record) -> list[str]:
         """Return the tablets that were created between the backup and the requested time, the newest first."""
@@ -220,7 +244,8 @@ class RestoredLogs:
             route = continuation.route
             last_index = max(last_index, route.branch.last_index)
             has_survived = any(one.timeline.is_surviving for one in self._archive.history(tablet_id).branches)
-            if at <= (self._started if has_survived else route.end_timestamp):
+            has_footer = all(timeline.outline(sequences[-1]) for timeline, sequences in route.pieces[-1:])
+            if at <= (self._started if has_survived else route.end_timestamp if has_footer else 0):
                 return True
         return any(at <= record.started and (end := record.ends.get(tablet_id)) and end.last.index <= last_index
                    and end.timestamp < at and (continuation is not None or own is None or end[:2] == own[:2])

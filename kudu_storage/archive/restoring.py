@@ -1,6 +1,6 @@
 """Restores a directory from a repository: picks the backup, unpacks it, and rebuilds it with the archived segments.
 
-Z1  The output has all tables of the backup and those that were created after it, or none.
+Z1  The output has all tables of the backup and those that were created after it, except deleted ones, or none.
 Z2  A backup that is corrupt gives way to an earlier one, but only if the archive then leads at least as far.
 Z3  A log that ends before the requested time is accepted if a later backup, a later footer or the log itself shows that
     it was quiet.
@@ -66,8 +66,9 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             progress: Callable[[RebuildProgress], None] | None = None) -> RestoreReport:
     """Restore a log or the tables of a directory as of any time, and verify them.
 
-    The disk of `out` needs space for the backup and the later segments as well. A table that was dropped after the
-    backup comes back, because nothing records a drop. One that was created after it has the default configuration.
+    The disk of `out` needs space for the backup and the later segments as well. A table that was created after the
+    backup has the default configuration, and if it is encrypted, only a surviving directory has its name. One that
+    `local_replica delete` has removed since is left out unless it is named, if that command could tell the archive.
 
     Args:
         location: The repository.

@@ -5,6 +5,7 @@
     ARCHIVE/<tablet id>/latest              the name and the writer of the last segment (latest.py)
     ARCHIVE/<tablet id>/origin              the log's host, path and table (log_origin.py)
     ARCHIVE/<tablet id>/expired             the name of the first segment that has not expired, if any has
+    ARCHIVE/<tablet id>/deleted             when the tablet was deleted, if it was (deletion.py)
     ARCHIVE/<tablet id>.2/                  the second timeline, with the same layout
 
 A timeline holds one history of a log. Names that begin with a dot are unfinished copies.
@@ -17,6 +18,7 @@ from typing import Final
 
 from kudu_storage.fs.files.key_providers import WrappedKey
 
+DELETED: Final = "deleted"
 EXPIRED: Final = "expired"
 UNFINISHED: Final = ".kudutmp"
 _TIMELINE: Final = re.compile(r"([\w-]{1,200})(?:\.([2-9]|[1-9]\d{1,8}))?", re.ASCII)

@@ -252,8 +252,13 @@ def test_tables_that_were_created_renamed_or_dropped_are_restored():
     shop.back_up()
     before_drop = moment()
     [dropped] = (log.tablet_id for log in archive.list_backups("safe")[0].logs if log.table_name == "items")
+    shutil.copytree("shop", "drill")
+    assert "brings it back" in command("local_replica", "delete", dropped, "--fs_wal_dir", "drill").output
+    assert tables("shop", "after-drill") == {"sales": [1], "items": [2]}
     assert command("local_replica", "delete", dropped, "--fs_wal_dir", "shop", "--clean_unsafe").exit_code == 0
-    assert "has dropped" in archive.restore("safe", "shop", "with-dropped").warnings[0]
+    assert "was deleted" in archive.restore("safe", "shop", "surviving").warnings[0]
+    assert tables("shop", "dropped") == {"sales": [1]} and tables("items", "named") == {"items": [2]}
+    assert tables("shop", "before", at=before_drop, allow_short_log=True) == {"sales": [1], "items": [2]}
     shop.back_up()
     assert tables("shop", "c") == {"sales": [1]} and tables("items", "d") == {"items": [2]} and not shop.problems()
     archive.expire("safe", keep=1)

@@ -7,6 +7,8 @@ V2  The first segment that is corrupt or breaks V1 ends the continuation, with a
 V3  Where the bytes cannot be compared, because Kudu has rewritten the log or the backup was opened, the archived
     segments must have the last operation so far, with its term and timestamp. They are then replayed from after it.
 V4  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
+V5  If the backup has all of its last segment, an archived copy that cannot be read counts as absent. After a key
+    rotation, that copy still has the old key.
 """
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, Truncated
+from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, MissingKey, Truncated
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.history.routes import (
     OR_SHORT_LOG,
@@ -113,6 +115,8 @@ class _Walk:
         for timeline, sequences in leg.pieces:
             for sequence in sequences:
                 self.name = timeline.name_of(sequence)
+                if part is None and leg is self._route.legs[0] and self._is_unusable_duplicate(timeline, sequence):
+                    continue
                 with open_segment(timeline.path_of(sequence)) as segment:
                     self._check_header(segment, timeline)
                     if part is None:
@@ -123,6 +127,21 @@ class _Walk:
                         return False
                     self._add(part, segment, timeline)
         return True
+
+    def _is_unusable_duplicate(self, timeline: StoredTimeline, sequence: int) -> bool:
+        """V5."""
+        own = self._before
+        if own is None or own.sequence != sequence or not own.closed or self._is_opened:
+            return False
+        try:
+            with open_segment(path := timeline.path_of(sequence)) as segment:
+                if segment.footer == own.footer:        # It has the time of the closing, so they were one file.
+                    return not _is_prefix(self._backup, segment)
+                return _is_prefix(self._backup, segment) and segment.file_size <= own.file_size
+        except MissingKey:
+            return os.path.getsize(path) == own.file_size
+        except SPOILT:
+            return os.path.getsize(path) <= own.file_size
 
     def _add(self, part: LogPart, segment: Segment, timeline: StoredTimeline) -> None:
         is_last = timeline is self._route.branch.timeline and segment.sequence == timeline.last

@@ -20,6 +20,7 @@ from kudu_storage.wal.archive.history.choice import CHOSEN, parse_choice
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.archive.owner import OWNER, Owner, parse_owner
+from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.manifest import Position, read_log_manifest
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
@@ -98,6 +99,14 @@ class StoredTimeline:
             last -= 1
         shared = max((timeline.last for timeline in archived if own.has(timeline.last) and timeline.last < last
                       and own.outline(timeline.last) in (None, timeline.outline(timeline.last))), default=0)
+        record = read_record(directory)
+        for timeline in archived:       # If one copy of the last archived segment cannot be read, the other stands in.
+            if record and (record.timeline, record.sequence) == (timeline.name, timeline.last) \
+                    and own.has(timeline.last):
+                if (outline := own.outline(timeline.last)) is None:
+                    shared = timeline.last if own.promised <= last else shared
+                elif (outline.writer_id, outline.size_bytes) == (record.writer_id, record.size_bytes):
+                    timeline._outlines[timeline.last] = timeline.outline(timeline.last) or outline
         own.runs = [kept for run in own.runs if (kept := range(max(run.start, shared + 1), min(run.stop, last + 1)))]
         return own
 

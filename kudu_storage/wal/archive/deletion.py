@@ -1,0 +1,34 @@
+"""The file `deleted` of a timeline, which says when its tablet was deleted on purpose. Does blocking I/O."""
+from __future__ import annotations
+
+import os
+import time
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
+from kudu_storage.wal.archive.layout import DELETED, temporary_name
+from kudu_storage.wal.archive.owner import Claim
+from kudu_storage.wal.archive.stores import DirectoryStore
+from kudu_storage.wal.archive_record import ArchiveRecord
+
+
+def record_deletion(log_directory: str, record: ArchiveRecord) -> bool:
+    """Tell the archive that a log has just been deleted. Raises OSError.
+
+    Returns False if the timeline is absent or another directory's, and for a URL, whose credentials no file records.
+    """
+    if not (record.timeline and os.path.isabs(record.location)):
+        return False
+    store = DirectoryStore(record.location, Disk(), os.path.join(record.location, record.timeline))
+    if not Claim(store, log_directory, 0).owns(record.timeline):
+        return False
+    store.replace(record.timeline, DELETED, temporary_name(DELETED, b""),
+                  encode_checked(from_micros(time.time_ns() // 1000)))
+    store.prepare(record.timeline)
+    return True
+
+
+def parse_deletion(data: bytes) -> int:
+    """Return the hybrid time of the deletion, or 0 if the file is corrupt."""
+    return decode_checked(data, int) or 0

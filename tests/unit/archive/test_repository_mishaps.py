@@ -1,0 +1,88 @@
+"""A repository with a discarded key, one bad copy of a segment, a reused table name, or a full disk."""
+import errno
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from support.models.backed_up_service import Service, flip
+
+from kudu_storage import archive
+from kudu_storage.archive.stored.files import Repository
+
+pytestmark = pytest.mark.slow
+both_kinds = pytest.mark.parametrize("kind", ["log", "tablet"])
+
+# It runs in another process, because a process remembers the keys that it has used.
+ROTATING = """
+import sys
+from support.models.backed_up_service import Service
+from kudu_storage.fs.files.key_providers import ClusterKey
+from kudu_storage.fs.roots import server_roots
+from kudu_storage.keys.rotation import rotate_key
+Service(sys.argv[1], key=bytes(range(1, 33))).days(1, 2)
+rotate_key(server_roots("shop"), ClusterKey(bytes(range(1, 33))), ClusterKey(bytes(range(32))))
+"""
+
+
+@both_kinds
+def test_a_backup_right_after_a_rotation_needs_no_old_key(kind):
+    subprocess.run([sys.executable, "-c", ROTATING, kind], check=True, timeout=60,
+                   env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)})
+    shop = Service(kind, key=bytes(range(32)))
+    shop.back_up()
+    assert "key that was not given" in shop.problems()
+    archive.expire("safe", keep=1)
+    assert shop.restored() == shop.restored(surviving=True) == [1, 2] and not shop.problems()
+    shop.write(3)
+    assert shop.restored() == shop.restored(surviving=True) == [1, 2, 3] and not shop.problems()
+
+
+@both_kinds
+@pytest.mark.parametrize("offset", [0, None, -60, -1])
+def test_a_corrupt_segment_that_the_backup_has_blocks_nothing(kind, offset):
+    shop = Service(kind)
+    shop.days(1)
+    last = shop.files("wal-*")[-1]
+    shop.write(2)
+    flip(last, offset)
+    assert shop.restored() == [1, 2]
+
+
+@both_kinds
+@pytest.mark.parametrize("place", ["shop", "safe"])
+def test_one_intact_copy_of_the_last_segment_is_enough(kind, place):
+    shop = Service(kind)
+    shop.days(1)
+    shop.write(2)
+    flip(max(Path(place).rglob("wal-*")), 0)
+    assert shop.restored(surviving=True) == [1, 2]
+
+
+def test_a_new_table_may_have_the_former_name_of_another():
+    shop = Service("tablet")
+    shop.days(1)
+    with shop.open() as table:
+        table.new_table_alterer().rename("old").alter()
+    shop.write(2, table_name="table")
+    archive.restore("safe", "shop", "out")
+    assert [shop.at("out").numbers(table_name=name) for name in ("old", "table")] == [[1], [2]]
+
+
+def test_expiry_frees_a_full_disk(monkeypatch):
+    shop, write = Service("log"), Repository.write
+    shop.days(1, 2, 3)
+    shop.lose()
+    shop.restored("shop")
+    shop.days(4, 5)
+    segments = shop.files("wal-*")
+
+    def write_if_space(self, path, data):
+        if (data or not path.parent.exists()) and shop.files("wal-*") == segments:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(self, path, data)
+
+    monkeypatch.setattr(Repository, "write", write_if_space)
+    assert len(archive.expire("safe", keep=1)[0].deleted) == 4 and len(shop.files("expired")) == 2
+    assert shop.restored() == [1, 2, 3, 4, 5] and not shop.problems()
