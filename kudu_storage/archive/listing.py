@@ -12,7 +12,7 @@ from kudu_storage.archive.sources import Service, Source
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import Contradiction, InvalidArgument
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.history import History, Route
 from kudu_storage.wal.backup.manifest import LogEnd
@@ -145,7 +145,8 @@ def log_info(catalog: Catalog, service: Service, source: Source, tablet_id: str)
                 continue
             if route.problem is not None:
                 problems.append(route.problem.detail)
-            last = max(last, route.end_timestamp) if route.problem is None else _last_operation(route)
+                last = 0 if route.truncation or route.problem.kind == Contradiction.kind else last
+            last = max(last, route.end_timestamp if route.problem is None else _last_operation(route))
         spans.append((min(max(first or last, source.created) + from_micros(1), last), last))
     return LogInfo(tablet_id, (catalog.table_names(source, tablet_id) or [""])[-1] or None,
                    sum(len(run) for one in (history.branches if history else ()) for run in one.timeline.runs),

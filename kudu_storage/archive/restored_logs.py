@@ -14,7 +14,7 @@ from kudu_storage.archive.listing import first_timestamp
 from kudu_storage.archive.sources import Source
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
-from kudu_storage.common.hybrid_time import time_text, to_datetime
+from kudu_storage.common.hybrid_time import from_micros, time_text, to_datetime
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment, NotFound
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.key_providers import KeyProvider
@@ -223,6 +223,8 @@ class RestoredLogs:
             self.warnings.append(f"the repository has no archived segments of log {tablet_id}, so any writes after the "
                                  "backup are missing")
         allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
+        if self._record and tablet_id in self._record.ends and continuation is not None:
+            allows_short |= _limit_gap(continuation, self._record, options.at)
         self._rebuilding.options = ReplayOptions(
             options.at, allow_short_log=allows_short,
             progress=lambda done, total, _: options.progress(RebuildProgress("replaying", done, total)))
@@ -250,3 +252,16 @@ class RestoredLogs:
         return any(at <= record.started and (end := record.ends.get(tablet_id)) and end.last.index <= last_index
                    and end.timestamp < at and (continuation is not None or own is None or end[:2] == own[:2])
                    for record in self._source.records)
+
+
+def _limit_gap(continuation: Continuation, record: Record, at: int | None) -> bool:
+    """Keep a gap after a backup from blocking that backup's own time. Returns whether it has all that `at` needs."""
+    problem, end = continuation.problem, max(record.started, record.last_timestamp + from_micros(1))
+    if problem is None or not continuation.is_of_one_history or continuation.route.truncation is not None:
+        return False
+    if at is not None and at <= end:
+        continuation.is_cut = True
+        return at <= record.started
+    way_out = f"`archive restore --at {time_text(end)} --allow-short-log` restores the backup itself"
+    continuation.problem = replace(problem, advice="; ".join(filter(None, [problem.advice, way_out])))
+    return False

@@ -3,13 +3,16 @@ import errno
 import os
 import subprocess
 import sys
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 from support.models.backed_up_service import Service, flip
 
 from kudu_storage import archive
+from kudu_storage.archive import access
 from kudu_storage.archive.stored.files import Repository
+from kudu_storage.errors import MissingSegment
 
 pytestmark = pytest.mark.slow
 both_kinds = pytest.mark.parametrize("kind", ["log", "tablet"])
@@ -58,6 +61,26 @@ def test_one_intact_copy_of_the_last_segment_is_enough(kind, place):
     shop.write(2)
     flip(max(Path(place).rglob("wal-*")), 0)
     assert shop.restored(surviving=True) == [1, 2]
+
+
+@both_kinds
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_gap_right_after_a_backup_leaves_that_backup_restorable(kind, is_busy, monkeypatch):
+    shop, early = Service(kind), access.now()
+    with shop.open() as store, monkeypatch.context() as patch:
+        shop.add(store, 1)
+        if is_busy:     # The backup then has a write from after its start.
+            patch.setattr(access, "now", lambda: early)
+        taken = shop.back_up().backup.time
+        shop.add(store, 2)
+    lost = shop.files("wal-*")[-1]
+    shop.write(3)
+    lost.unlink()
+    with pytest.raises(MissingSegment) as refused:
+        shop.restored(allow_short_log=True)
+    advised = datetime.fromisoformat(str(refused.value).partition("--at ")[2].split()[0])
+    assert shop.restored(at=advised, allow_short_log=is_busy) == [1]
+    assert is_busy or advised == taken == archive.list_backups("safe")[0].logs[0].spans[0][1]
 
 
 def test_a_new_table_may_have_the_former_name_of_another():
