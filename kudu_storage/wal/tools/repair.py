@@ -26,7 +26,7 @@ from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.files.encryption import content_offset
-from kudu_storage.fs.files.layout import LOG_INSTANCE, segment_name
+from kudu_storage.fs.files.layout import LOG_INSTANCE, segment_name, segment_sequence
 from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict
 from kudu_storage.fs.files.presence import is_file
 from kudu_storage.fs.files.replacement import replace_file, sync_path
@@ -352,7 +352,8 @@ def _clear(target: str, lock: LockFile) -> None:
         is_unfinished = manifest is not None and manifest.synced.sequence == UNFINISHED_SEQUENCE
         own = ("wal-", ".kudu", LOG_INSTANCE) if is_unfinished else (f"{MANIFEST_NAME}.",)
     names = set(os.listdir(target)) - {"lost+found"}
-    if not all(name.startswith(own) and is_file(os.path.join(target, name)) for name in names):
+    has_renamed = any(name.startswith("wal-") and segment_sequence(name) is None for name in names)
+    if has_renamed or not all(name.startswith(own) and is_file(os.path.join(target, name)) for name in names):
         raise InvalidArgument("the output directory is not empty", path=target, advice="name a new directory")
     for name in names - {MANIFEST_NAME}:
         os.unlink(os.path.join(target, name))

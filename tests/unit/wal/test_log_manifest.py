@@ -292,9 +292,10 @@ def test_an_interrupted_repair_leaves_no_log_and_can_be_repeated(tmp_path: Path,
         with pytest.raises(InvalidArgument, match=why):
             repair(tmp_path / "log", tmp_path / "out")
 
-    (tmp_path / "out/notes").touch()
-    require_refusal("not empty")
-    (tmp_path / "out/notes").unlink()
+    for foreign in (tmp_path / "out/notes", tmp_path / "out/wal-000000001.saved"):
+        foreign.touch()
+        require_refusal("not empty")
+        foreign.unlink()
     monkeypatch.setattr("kudu_storage.wal.tools.repair._correct_tablet_id", lambda *_: require_refusal("in use"))
     assert repair(tmp_path / "log", tmp_path / "out").complete
     require_refusal("not empty")
