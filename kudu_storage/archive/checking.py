@@ -26,10 +26,13 @@ from kudu_storage.common.times import duration_text
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
 from kudu_storage.fs.files.layout import WALS, find_tablets
 from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.wal.archive.history import Branch
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
 from kudu_storage.wal.archive.verification import verify_segment
+from kudu_storage.wal.backup.manifest import LogEnd
 from kudu_storage.wal.find_operation import find_operation
+from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.reader import list_segments, open_segment
 
@@ -145,12 +148,14 @@ class _Check:
         local = {} if root is None else {files.tablet_id: files.log_dir or files.wal_dir for files in find_tablets(root)
                                          } if is_dir(root / WALS) else {tablet_id_in(root) or "": root}
         for tablet_id in local or (source.logs if newest is None else [*newest.ends, *later_logs(source, newest)]):
-            end = newest and newest.ends.get(tablet_id)
-            index, timestamp = end.last.index if end else 0, newest.started if newest else 0
-            for branch in source.logs[tablet_id].current() if tablet_id in source.logs else ():
-                index, timestamp = max(index, branch.last_index), max(timestamp, branch.end_timestamp)
+            if newest and newest.manifest.kind == "log" and newest.manifest.source_id not in ("", tablet_id):
+                yield f"the directory now holds another log, {tablet_id}, whose writes a restore lacks"
+                continue
+            branches = source.logs[tablet_id].current() if tablet_id in source.logs else []
+            timestamp = max([newest.started if newest else 0, *(branch.end_timestamp for branch in branches)])
             if tablet_id in local:
-                timestamp = _time_of(local[tablet_id], index + 1, timestamp) or self.started
+                end = newest.ends.get(tablet_id) if newest else None
+                timestamp = _first_unarchived(local[tablet_id], end, branches, timestamp) or self.started
             if not -_AHEAD_S_MAX <= self._age_s(timestamp) <= self.max_lag_s:
                 yield (f"the repository lacks {'the' if local else 'any'} writes to log {tablet_id} from "
                        f"{time_text(timestamp)} on, which is not within the last {duration_text(self.max_lag_s)}")
@@ -170,6 +175,19 @@ class _Check:
                     if source is chosen and self.branch in (None, source.id):
                         yield from log_info(self.catalog, service, source, tablet_id).problems
                     yield from _segment_problems(service, source, tablet_id)
+
+
+def _first_unarchived(log: Path, end: LogEnd | None, branches: list[Branch], if_collected: int) -> int | None:
+    """Return the time of a log's first write or truncation that is neither in its backup nor in its branches."""
+    ends = [(end.writer_id, end.last.index)] if end else []
+    ends += [(outline.writer_id if (outline := one.outline(one.last)) else 0, one.last_index) for one in branches]
+    for cut in read_truncations(str(log)):      # Later writes use the removed indexes again.
+        left = [one for one in ends if not cut.has_removed(*one)]
+        if left != ends:
+            if not any(cut in branch.truncations for branch in branches):
+                return cut.timestamp
+            ends = left
+    return _time_of(log, max((index for _, index in ends), default=0) + 1, if_collected)
 
 
 def _time_of(log: Path, index: int, if_collected: int) -> int | None:

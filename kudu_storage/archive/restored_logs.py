@@ -14,7 +14,7 @@ from kudu_storage.archive.listing import first_timestamp
 from kudu_storage.archive.sources import Source
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
-from kudu_storage.common.hybrid_time import from_micros, time_text, to_datetime
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text, to_datetime
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment, NotFound
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.key_providers import KeyProvider
@@ -23,10 +23,12 @@ from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import ReplayOptions
+from kudu_storage.replay.point_in_time import CLOCK_RAN_AHEAD
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
 from kudu_storage.wal.archive.deletion import parse_deletion
-from kudu_storage.wal.archive.history import History
+from kudu_storage.wal.archive.history import History, Route
 from kudu_storage.wal.archive.history.continuation import Archive, Continuation, tablet_id_in
+from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive.layout import DELETED
 from kudu_storage.wal.backup.manifest import MANIFEST
 from kudu_storage.wal.reader import list_segments
@@ -234,6 +236,7 @@ class RestoredLogs:
             raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
                                     f"operation, at {time_text(end.timestamp)}",
                                     advice="`archive restore --allow-short-log` restores what is left")
+        self.warnings += [note for note in result.notes if note.startswith(CLOCK_RAN_AHEAD)]
         return result
 
     def _was_quiet(self, tablet_id: str, continuation: Continuation | None) -> bool:
@@ -247,21 +250,38 @@ class RestoredLogs:
             last_index = max(last_index, route.branch.last_index)
             has_survived = any(one.timeline.is_surviving for one in self._archive.history(tablet_id).branches)
             has_footer = all(timeline.outline(sequences[-1]) for timeline, sequences in route.pieces[-1:])
-            if at <= (self._started if has_survived else route.end_timestamp if has_footer else 0):
+            if at <= (self._started if has_survived else _unless_ahead(route.end_timestamp) if has_footer else 0):
                 return True
-        return any(at <= record.started and (end := record.ends.get(tablet_id)) and end.last.index <= last_index
-                   and end.timestamp < at and (continuation is not None or own is None or end[:2] == own[:2])
+        return any(at <= _unless_ahead(record.started) and (end := record.ends.get(tablet_id))
+                   and end.last.index == last_index and end.timestamp < at
+                   and (own is None or end[:2] == own[:2] if continuation is None
+                        else route_of(continuation.route.branch, end, at).fit != Fit.DIVERGES)
                    for record in self._source.records)
+
+
+def _unless_ahead(timestamp: int, *later: int) -> int:
+    """Return a hybrid time, or 0 if the present or the times of later events show that its clock was ahead."""
+    return timestamp if timestamp <= min([access.now(), *later]) + from_micros(AHEAD_US_MAX) else 0
+
+
+def _times_after_backup(route: Route) -> list[int]:
+    """Return the times of the first operations after a backup, and after each gap."""
+    branch, start = route.branch, route.start
+    sequences = {start.sequence + 1, start.sequence + 2, *(gap.stop for gap in branch.gaps)}
+    return [found.timestamp for index in {start.last.index + 1, *map(branch.index_from, sequences)}
+            if index > start.last.index and (found := branch.find(index))]
 
 
 def _limit_gap(continuation: Continuation, record: Record, at: int | None) -> bool:
     """Keep a gap after a backup from blocking that backup's own time. Returns whether it has all that `at` needs."""
-    problem, end = continuation.problem, max(record.started, record.last_timestamp + from_micros(1))
+    problem = continuation.problem
     if problem is None or not continuation.is_of_one_history or continuation.route.truncation is not None:
         return False
+    started = _unless_ahead(record.started, *_times_after_backup(continuation.route))
+    end = max(started, record.last_timestamp + from_micros(1))
     if at is not None and at <= end:
         continuation.is_cut = True
-        return at <= record.started
+        return at <= started
     way_out = f"`archive restore --at {time_text(end)} --allow-short-log` restores the backup itself"
     continuation.problem = replace(problem, advice="; ".join(filter(None, [problem.advice, way_out])))
     return False

@@ -16,6 +16,8 @@ _YEAR_2000: Final = from_micros(946_684_800_000_000)
 _NUMBER_CAUSE: Final = "a number is a hybrid time, not Unix time or a date"
 # Python would take any character for the separator, and so the offset in 2026-11-23+02:00 for a time of day.
 _DATE: Final = re.compile(r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)([Tt _]\d.*)?")
+# Python reads 14.59 as 14:00:00.59, and 14-15 as 14:00 with an offset.
+_MISREAD_MINUTES: Final = re.compile(r"[Tt _]\d\d((:?\d\d)?[.,]|-\d\d$)")
 
 
 def is_clear_form(text: str) -> bool:
@@ -35,6 +37,8 @@ class GivenTime(NamedTuple):
         if not is_clear_form(self.text):
             cause = _NUMBER_CAUSE if self.text.isdecimal() else "what follows the date is the time of day"
             return self.misread(option, cause)
+        if _MISREAD_MINUTES.search(self.text):
+            return self.misread(option, "only colons separate hours, minutes and seconds")
         if self.local_timestamp != self.timestamp:
             return f"{self._reading(option)}, not as local time, because it has no time zone; try: {ZONE_ADVICE}"
         return None

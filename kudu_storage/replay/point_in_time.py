@@ -17,6 +17,7 @@ from kudu_storage.wal.backup.manifest import recorded_end
 from kudu_storage.wal.reader import SegmentFile, open_segment
 from kudu_storage.wal.report import operations_text
 
+CLOCK_RAN_AHEAD: Final = "the clock ran ahead"
 _CLOCK_SLACK: Final = from_micros(1_000_000)       # A replica's operations have the times of their leader's clock.
 
 
@@ -66,5 +67,5 @@ def left_out_notes(left: LeftOut, segments: Sequence[SegmentFile], archived: Con
                 closed.append(from_micros(footer.close_timestamp_micros))
     yield f"it leaves out {operations_text(left.first_index, last_index)}, from {time_text(left.timestamp)} on"
     if left.timestamp > (written := min(filter(None, closed))) + _CLOCK_SLACK:
-        yield (f"the clock ran ahead: operation {left.first_index} was already written at {time_text(written)}, so it "
+        yield (f"{CLOCK_RAN_AHEAD}: operation {left.first_index} was already written at {time_text(written)}, so it "
                "and later ones may be from before the requested time; a time after their timestamps includes them")

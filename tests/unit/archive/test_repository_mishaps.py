@@ -1,4 +1,4 @@
-"""A repository with a discarded key, one bad copy of a segment, a reused table name, or a full disk."""
+"""A repository with a discarded key, one bad copy of a segment, a reused table name, a wrong clock, or a full disk."""
 import errno
 import os
 import subprocess
@@ -7,12 +7,14 @@ from datetime import datetime
 from pathlib import Path
 
 import pytest
-from support.models.backed_up_service import Service, flip
+from support.models.backed_up_service import Service, flip, moment
 
 from kudu_storage import archive
 from kudu_storage.archive import access
 from kudu_storage.archive.stored.files import Repository
-from kudu_storage.errors import MissingSegment
+from kudu_storage.cli.hybrid_time import TimeAsGiven
+from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.errors import MissingOperations, MissingSegment
 
 pytestmark = pytest.mark.slow
 both_kinds = pytest.mark.parametrize("kind", ["log", "tablet"])
@@ -81,6 +83,67 @@ def test_a_gap_right_after_a_backup_leaves_that_backup_restorable(kind, is_busy,
     advised = datetime.fromisoformat(str(refused.value).partition("--at ")[2].split()[0])
     assert shop.restored(at=advised, allow_short_log=is_busy) == [1]
     assert is_busy or advised == taken == archive.list_backups("safe")[0].logs[0].spans[0][1]
+
+
+@both_kinds
+@pytest.mark.parametrize("has_passed", [False, True])
+def test_a_backup_whose_clock_was_ahead_hides_no_missing_writes(kind, has_passed, monkeypatch):
+    shop, now = Service(kind), access.now
+    monkeypatch.setattr(access, "now", lambda: now() + from_micros(3600 * 10**6))
+    shop.days(1)
+    if not has_passed:
+        monkeypatch.setattr(access, "now", now)
+    shop.write(2)
+    lost = shop.files("wal-*")[-1]
+    shop.write(3)
+    shop.write(4, archive=None)
+    with pytest.raises(MissingOperations):
+        shop.restored(at=moment())
+    lost.unlink()
+    with pytest.raises(MissingSegment):
+        shop.restored(at=moment())
+
+
+@pytest.mark.parametrize("later", [(), (8,), (8, 9)])
+def test_an_unarchived_truncation_is_neither_current_nor_quiet(later):
+    shop = Service("log")
+    shop.days(1)
+    shop.write(2, 3)
+    with shop.open(archive=None) as log:
+        log.truncate_after(1)
+    shop.write(*later, archive=None)
+    assert "lacks the writes" in shop.problems(max_lag=1e-6) and not shop.problems(max_lag="1h")
+    at = moment()
+    shop.back_up()
+    with pytest.raises(MissingOperations):
+        shop.restored(at=at)
+    shop.write()
+    assert shop.restored(at=at) == [1, *later] and not shop.problems(max_lag=1e-6)
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_the_lag_includes_writes_with_indexes_that_the_backup_has(kept):
+    shop = Service("log")
+    shop.days(1, 2, 3)
+    with shop.open() as log:
+        log.truncate_after(kept)
+    assert "lacks the writes" not in shop.problems(max_lag=1e-6)
+    shop.write(9, archive=None)
+    assert "lacks the writes" in shop.problems(max_lag=1e-6)
+
+
+def test_the_lag_includes_another_log_in_an_emptied_directory():
+    shop = Service("log")
+    shop.days(1)
+    for path in Path("shop").iterdir():
+        path.unlink()
+    shop.write(2)
+    assert "another log" in shop.problems(max_lag="1h")
+
+
+def test_minutes_without_a_colon_are_doubted():
+    times = ["14.59Z", "14:59.24Z", "14-15", "14:59:24.5Z", "145924,5Z", "14:59-05", "14-05:00"]
+    assert [time for time in times if TimeAsGiven().convert(f"2026-11-23 {time}", None, None).doubt()] == times[:3]
 
 
 def test_a_new_table_may_have_the_former_name_of_another():
