@@ -130,8 +130,11 @@ class LogCopy:
             for newest in found.segments[-1:]:
                 self._destination.staged.write_file(os.path.join(self.directory, MANIFEST_NAME),
                                                     encode_manifest(found.new_manifest()), Permissions.of(newest.path))
+        removed = {writer_id for cut in read_truncations(log.directory) for writer_id in cut.writer_ids
+                   if writer_id and cut.has_removed(writer_id, log.last.index + 1)}
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,
-                      fingerprint(self.directory), found.end.writer_id, directory_id(log.directory))
+                      fingerprint(self.directory), found.end.writer_id, directory_id(log.directory),
+                      tuple(sorted(removed)))
 
     def require_previous_end(self, log: PinnedLog) -> None:
         """Raise InvalidArgument if the copy shows that the source lacks the previous backup's last operation.

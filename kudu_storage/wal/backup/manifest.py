@@ -26,7 +26,8 @@ _SAMPLE_BYTES: Final = 4096
 class LogEnd(NamedTuple):
     """A log's last operation, the highest timestamp in its segment, the last segment, and the log's fingerprint().
 
-    `writer_id` wrote that segment, and `directory_id` is the source's (wal/lineage.py). Release 0.5.0 records neither.
+    `writer_id` wrote that segment, and `directory_id` is the source's (wal/lineage.py). `removed_writer_ids` have
+    written a next operation that was truncated away, which an archive may not know yet. Release 0.5.0 records none.
     """
 
     last: OpId
@@ -35,6 +36,7 @@ class LogEnd(NamedTuple):
     fingerprint: int
     writer_id: int = 0
     directory_id: str = ""
+    removed_writer_ids: tuple[int, ...] = ()
 
 
 class Manifest(NamedTuple):
@@ -80,7 +82,8 @@ def parse_manifest(data: bytes, path: str) -> Manifest:
         if stored["version"] <= _VERSION:
             return Manifest(stored["kind"], stored["source_id"], {
                 name: LogEnd(OpId(*map(int, end["last"])), int(end["timestamp"]), int(end["sequence"]),
-                             int(end["fingerprint"]), int(end.get("writer_id", 0)), str(end.get("directory_id", "")))
+                             int(end["fingerprint"]), int(end.get("writer_id", 0)), str(end.get("directory_id", "")),
+                             tuple(map(int, end.get("removed_writer_ids", ()))))
                 for name, end in stored["logs"].items()})
     except (ValueError, LookupError, TypeError, AttributeError):
         raise BadFormat("the manifest of the previous backup is corrupt", path=path,

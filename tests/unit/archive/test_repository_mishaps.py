@@ -121,6 +121,19 @@ def test_an_unarchived_truncation_is_neither_current_nor_quiet(later):
     assert shop.restored(at=at) == [1, *later] and not shop.problems(max_lag=1e-6)
 
 
+@pytest.mark.parametrize("kept", [[1], [1, 2]], ids=["at the end of a segment", "within a segment"])
+def test_the_archive_does_not_undo_a_truncation_that_only_the_backup_has_seen(kept):
+    shop = Service("log")
+    shop.write(1)
+    shop.write(2, 3)
+    with shop.open(archive=None) as log:
+        log.truncate_after(len(kept))
+    shop.back_up()
+    assert shop.restored() == kept
+    shop.write(9)
+    assert shop.restored() == [*kept, 9]
+
+
 @pytest.mark.parametrize("kept", [0, 1])
 def test_the_lag_includes_writes_with_indexes_that_the_backup_has(kept):
     shop = Service("log")

@@ -188,7 +188,8 @@ def _end_of(backup: Found, directory: Path) -> LogEnd:
         return recorded
     is_unchanged = recorded is not None and (recorded.last, recorded.timestamp) == (last, timestamp)
     source = recorded.directory_id if recorded and is_unchanged else "" if last.index else directory_id(str(directory))
-    return LogEnd(last, timestamp, backup.end.sequence, 0, backup.end.writer_id, source)
+    return LogEnd(last, timestamp, backup.end.sequence, 0, backup.end.writer_id, source,
+                  recorded.removed_writer_ids if recorded and is_unchanged else ())
 
 
 def _tablet_id_of(branch: str) -> str:

@@ -91,6 +91,8 @@ def route_of(branch: Branch, start: LogEnd, until: int | None) -> Route:
     if cuts:
         deepest = min(cuts, key=lambda cut: (cut.kept_index, cut.sequence))
         return _extended(Route(branch, start, Fit.CONTINUES, truncation=deepest), deepest.sequence)
+    if _predates_truncation(branch, start):
+        return Route(branch, start, Fit.BEHIND)
     sequence = start.sequence if branch.holder(start.sequence) else start.sequence + 1
     fit, outline = _fit(branch, start, sequence), branch.outline(sequence)
     if (fit != Fit.CONTINUES or (outline is not None and outline.writer is None)) and branch.begins_without_writer \
@@ -105,6 +107,13 @@ def route_of(branch: Branch, start: LogEnd, until: int | None) -> Route:
         return replace(route, problem=problem_at(branch.timeline.name_of(start.sequence or 1), missing_segment()))
     return replace(route, problem=problem_at(branch.timeline.name_of(sequence), Contradiction(
         "the segment is from another history of the log than the backup", advice=OTHER_HISTORY)))
+
+
+def _predates_truncation(branch: Branch, start: LogEnd) -> bool:
+    """Return whether the branch goes on with an operation that the log had removed before it was backed up."""
+    following = branch.find(start.last.index + 1) if start.removed_writer_ids else None
+    outline = None if following is None else branch.outline(following.sequence)
+    return outline is not None and outline.writer_id in start.removed_writer_ids
 
 
 def _fit(branch: Branch, start: LogEnd, sequence: int) -> Fit:
