@@ -218,7 +218,8 @@ async def test_threads_and_event_loops_share_a_client(tmp_path):
     def work():
         results.append(client.propose(b"blocking"))
         results.append(asyncio.run(client.apropose(b"own loop")))
-        assert client.query() >= max(results[-1:])
+        acknowledged = max(results)     # Other threads go on writing during the query.
+        assert client.query() >= acknowledged
 
     async with Served(tmp_path) as group:
         with consensus.connect(group.peers) as client:
