@@ -49,7 +49,7 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
     A delete takes only the key, and an update leaves out the fields that a pydantic model was not given.
     """
     if type(record) is list:
-        if record and type(record[0]) not in _SCALARS and (isinstance(record[0], dict | tuple) or is_object(record[0])):
+        if record and type(record[0]) not in _SCALARS and _is_row(record[0], schema):
             raise WrongType("a list of rows is not a valid record", advice="insert_many(), upsert_many() or the like")
         return record
     verb = None if kind is None else kind._name_.removesuffix("_IGNORE")
@@ -64,6 +64,13 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
         check_positions(record, schema, columns)
         return record
     return _named_values(record, names, schema)
+
+
+def _is_row(first: object, schema: Schema) -> bool:
+    """Whether a list's first item is a row. kudu-python takes a time as its text and its format."""
+    if isinstance(first, tuple) and schema.columns[0].type.name == "UNIXTIME_MICROS":
+        return not (len(first) == 2 and all(isinstance(part, str) for part in first))
+    return isinstance(first, dict | tuple) or is_object(first)
 
 
 def key_by_name(key: Any, schema: Schema) -> Any:

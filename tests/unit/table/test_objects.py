@@ -291,3 +291,10 @@ def test_a_transaction_reads_objects(create):
     with tablet.transaction() as transaction:
         transaction.insert(item(1))
         assert transaction.get_object(item, 1).id == 1 and transaction.get_object(item, 2) is None
+
+
+def test_a_list_may_begin_with_a_time_and_its_format():
+    schema, record = schema_of({"at": "timestamp key", "n": "int8"}), [("14.03.2026", "%d.%m.%Y"), 1]
+    assert schema.new_row(record).values == schema.new_row(["2026-03-14", 1]).values
+    with pytest.raises(TypeError, match="a list of rows"):
+        schema.new_row([("2026-03-14", 1)])
