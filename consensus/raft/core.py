@@ -35,9 +35,7 @@ from consensus.raft import (
 )
 from consensus.raft.effects import Effect
 from consensus.raft.fast_path import FastPath
-from consensus.raft.inputs import (
-    Input,
-)
+from consensus.raft.inputs import Input
 from consensus.raft.invariants import check
 from consensus.raft.messages import (
     RunElection,

@@ -39,7 +39,6 @@ cdef extern from "<time.h>" nogil:
     int clock_gettime(int clock, timespec* now)
     enum: CLOCK_MONOTONIC
     enum: CLOCK_REALTIME
-    enum: CLOCK_REALTIME_COARSE
 
 cdef extern from "<unistd.h>" nogil:
     int64_t c_write "write"(int fd, const void* data, size_t size)
@@ -54,13 +53,6 @@ cdef inline int64_t monotonic_us() noexcept nogil:
 cdef inline int64_t realtime_us() noexcept nogil:
     cdef timespec now
     clock_gettime(CLOCK_REALTIME, &now)
-    return now.tv_sec * 1000000 + now.tv_nsec // 1000
-
-
-cdef inline int64_t coarse_realtime_us() noexcept nogil:
-    """As of the last timer tick, some milliseconds ago at most. Costs a fifth."""
-    cdef timespec now
-    clock_gettime(CLOCK_REALTIME_COARSE, &now)
     return now.tv_sec * 1000000 + now.tv_nsec // 1000
 
 
