@@ -59,6 +59,7 @@ if TYPE_CHECKING:
 
 _Table = TypeVar("_Table", bound=OpenTable)
 _Item = TypeVar("_Item")
+_Made = TypeVar("_Made")
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
 SELECTIONS: Final = {"leader": LEADER_ONLY, "closest": CLOSEST_REPLICA, "first": FIRST_REPLICA}
@@ -409,9 +410,13 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all remaining rows as a list of tuples."""
-        return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples)
+        return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples, lambda rows: rows)
 
-    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]]) -> list[_Item]:
+    def _read_as(self, convert: Callable[[ScanResult], _Made]) -> _Made:
+        return self._read_all(lambda block: [block], lambda blocks: convert(ScanResult(self._spec.columns, blocks)))
+
+    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]],
+                  made_of: Callable[[list[_Item]], _Made]) -> _Made:
         """Read the remaining rows. After a failure the caller has none of them, so the position stays."""
         items: list[_Item] = []
         scan_pass = self._claim()
@@ -419,8 +424,9 @@ class Scanner(BaseScanner["Table"], ScanReads):
             self._failed_at = scan_pass.scan.position(scan_pass.unread_count)
         for block in scan_pass.blocks(may_pause=False):
             items += items_of(block)
+        made = made_of(items)
         self._failed_at = None
-        return items
+        return made
 
     @property
     def position(self) -> ScanPosition:
@@ -472,7 +478,7 @@ class Scanner(BaseScanner["Table"], ScanReads):
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:
         """Return all remaining rows in memory, in a form that any Arrow library can read."""
-        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]))
+        return self._read_as(lambda result: result)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""
@@ -487,11 +493,11 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     def to_dicts(self) -> list[dict[str, Any]]:
         """Return all remaining rows as dicts by column name."""
-        return self.to_arrow().to_dicts()
+        return self._read_as(ScanResult.to_dicts)
 
     def to_polars(self) -> Any:
         """Return all remaining rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
-        return polars_frame(self.to_arrow())
+        return self._read_as(polars_frame)
 
     def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
                   dtype_backend: DtypeBackend | None = None) -> Any:
@@ -506,7 +512,7 @@ class Scanner(BaseScanner["Table"], ScanReads):
         Raises:
             MissingExtra: pandas or pyarrow is not installed.
         """
-        return pandas_frame(self.to_arrow(), dtype_backend, index, coerce_float)
+        return self._read_as(lambda result: pandas_frame(result, dtype_backend, index, coerce_float))
 
 
 if TYPE_CHECKING:

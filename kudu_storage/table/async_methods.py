@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -78,14 +78,19 @@ class AsyncScanReads:
                                   advice="ordered(), and a read of its rows")
         return position
 
+    @contextlib.contextmanager
+    def _position_held(self) -> Iterator[None]:
+        """Show the last pass's progress only if the block succeeds, since the caller otherwise gets no rows."""
+        progress, self._progress = self._progress, Progress()
+        yield
+        self._progress = progress
+
     async def _read_all(self, items_of: Callable[[ColumnBlock], list[_Made]]) -> list[_Made]:
-        """Read all rows. After a failure or a cancellation the caller has none of them, so the position stays."""
         items: list[_Made] = []
         batches = self._batches(items_of)
-        progress, self._progress = self._progress, Progress()
-        async for batch in batches:
-            items += batch
-        self._progress = progress
+        with self._position_held():
+            async for batch in batches:
+                items += batch
         return items
 
     def blocks(self) -> AsyncIterator[ColumnBlock]:
@@ -123,24 +128,27 @@ class AsyncScanReads:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         objects: list[_Object] = []
         pacer, result = Pacer(), await self.to_arrow()
-        progress, self._progress = self._progress, Progress()       # As in _read_all().
-        for block in result.blocks:
-            rows = block.to_tuples()
-            for first in range(0, len(rows), _OBJECTS_AT_ONCE):
-                objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE])
-                if pacer.is_due():
-                    await pacer.pause()
-        self._progress = progress
+        with self._position_held():
+            for block in result.blocks:
+                rows = block.to_tuples()
+                for first in range(0, len(rows), _OBJECTS_AT_ONCE):
+                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE])
+                    if pacer.is_due():
+                        await pacer.pause()
         return objects
 
     async def to_polars(self) -> Any:
         """Return all rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
-        return polars_frame(await self.to_arrow())
+        result = await self.to_arrow()
+        with self._position_held():
+            return polars_frame(result)
 
     async def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
                         dtype_backend: DtypeBackend | None = None) -> Any:
         """Return all rows as a pandas.DataFrame, as a blocking scanner does."""
-        return pandas_frame(await self.to_arrow(), dtype_backend, index, coerce_float)
+        result = await self.to_arrow()
+        with self._position_held():
+            return pandas_frame(result, dtype_backend, index, coerce_float)
 
 
 class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
@@ -241,19 +249,19 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
     def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
-        return self._in_turn(lambda: self._summarized(data, "insert", on_error, timeout, error_limit), timeout)
+        return self._summarized(data, "insert", on_error, timeout, error_limit)
 
     @coroutine_function
     def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Upsert rows. Otherwise like `insert_arrow()`."""
-        return self._in_turn(lambda: self._summarized(data, "upsert", on_error, timeout, error_limit), timeout)
+        return self._summarized(data, "upsert", on_error, timeout, error_limit)
 
     @coroutine_function
     def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, Any]:
         """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
-        return self._in_turn(lambda: self._summarized(data, "delete", on_error, timeout, error_limit), timeout)
+        return self._summarized(data, "delete", on_error, timeout, error_limit)
 
     @coroutine_function
     def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
@@ -273,9 +281,18 @@ class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
         op = arrow_operation(op, on_error, former_names)
         return checked_report(await self._write_arrow(data, op, timeout, error_limit), on_error)
 
-    async def _summarized(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,
-                          error_limit: int) -> Any:
-        return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit, {}), on_error)
+    def _summarized(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,
+                    error_limit: int) -> Coroutine[Any, Any, Any]:
+        async def write() -> Any:
+            return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit, {}), on_error)
+
+        async def call_override() -> Any:
+            report = await self.apply_arrow(data, op, on_error=on_error, timeout=timeout, error_limit=error_limit)
+            return summary(report, on_error)
+
+        # A program's own apply_arrow() sees every frame. It takes the place in the queue when it calls this class's.
+        is_inherited = getattr(self.apply_arrow, "__code__", None) is AsyncTableMethods.apply_arrow.__code__
+        return self._in_turn(write, timeout) if is_inherited else call_override()
 
     async def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
         change = change_of(self._write_schema)

@@ -79,16 +79,17 @@ class Scans(Generic[_AnyScanner]):
 class NamedReads:
     """The methods of a blocking table or scanner that return the rows of its `to_arrow()` with their names."""
 
-    def to_arrow(self) -> ScanResult:
+    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
+        """Read and convert all rows. If that fails the caller has none of them, so a scanner's position stays."""
         raise NotImplementedError
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
-        return self.to_arrow().to_rows()
+        return self._read_as(ScanResult.to_rows)
 
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
-        return self.to_arrow().to_objects(cls)
+        return self._read_as(lambda result: result.to_objects(cls))
 
 
 class ScanReads(NamedReads):
@@ -112,6 +113,9 @@ class TableReads(Scans[_Scanner], NamedReads):
 
     def get(self, key: Any, *, at: At = None, timeout: Any = None) -> Row | None:
         raise NotImplementedError
+
+    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
+        return convert(self.to_arrow())
 
     def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
                    timeout: Duration | None = None) -> _Object | None:

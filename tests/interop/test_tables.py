@@ -358,3 +358,30 @@ async def test_missing_columns_are_added_once_although_several_callers_try(table
     altered = await table.add_missing_columns({"id": "int64", "note": "varchar(5)"})
     await table.result(altered.insert({"id": 2, "note": "new"}))
     assert await table.result(altered.get(2)) == (2, None, None, 7, "new")
+
+
+@on_every_table
+async def test_rows_that_could_not_be_converted_are_not_skipped_by_the_position(table):
+    await table.insert_many([(1, "[]"), (2, "no JSON"), (3, "[]")])
+    first = table.target.scan(limit=1).ordered()
+    await table.result(first.to_objects(Item))
+    second = table.target.scan(limit=1).resume(first.position)
+    with pytest.raises(InvalidArgument):
+        await table.result(second.to_objects(Item))
+    assert await table.result(table.target.scan(columns="id").resume(second.position).read_all_tuples()) == [(2,), (3,)]
+
+
+def test_an_override_of_apply_arrow_sees_every_frame(tmp_path):
+    seen = []
+
+    class Audited(AsyncTablet):
+        async def apply_arrow(self, data, op="upsert", **options):
+            seen.append(op)
+            return await super().apply_arrow(data, op, **options)
+
+    async def main():
+        async with Audited.open(tmp_path, create=SCHEMA) as tablet:
+            return await asyncio.gather(tablet.insert_arrow(frame(1)), tablet.upsert_arrow(frame(1, 2)),
+                                        tablet.delete_arrow(frame(2).select(["id"])))
+
+    assert (asyncio.run(main()), seen) == ([1, 2, 1], ["insert", "upsert", "delete"])

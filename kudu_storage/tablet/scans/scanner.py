@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import datetime
 import threading
-from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, TypeVar, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -43,6 +43,7 @@ from kudu_storage.tablet.stores.view import View
 if TYPE_CHECKING:
     from kudu_storage.table.protocols import ScannerProtocol
 
+_Made = TypeVar("_Made")
 BATCH_ROWS = 4096
 THREADS_MAX = 256
 ReadMode = Literal["latest", "snapshot", "read_your_writes"]
@@ -325,10 +326,13 @@ class Scanner(ScanSettings, ScanReads):
         """Return all rows, or those that `next_batch()` left, as an object with `num_rows` that any Arrow library
         accepts.
         """
+        return self._read_as(lambda result: result)
+
+    def _read_as(self, convert: Callable[[ScanResult], _Made]) -> _Made:
         reading = self._whole()
-        result = ScanResult(self.schema, reading.peek_all())
+        made = convert(ScanResult(self.schema, reading.peek_all()))
         self._hand_out(reading)
-        return result
+        return made
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """Like `to_arrow()`, but produce batches as the consumer asks for them. The stream outlives `close()`."""
@@ -353,11 +357,11 @@ class Scanner(ScanSettings, ScanReads):
 
     def to_dicts(self) -> list[dict[str, Any]]:
         """Return `to_arrow()` as dicts by column name."""
-        return self.to_arrow().to_dicts()
+        return self._read_as(ScanResult.to_dicts)
 
     def to_polars(self) -> Any:
         """Return `to_arrow()` as a polars.DataFrame. Raises MissingExtra."""
-        return polars_frame(self.to_arrow())
+        return self._read_as(polars_frame)
 
     def to_pandas(self, dtype_backend: DtypeBackend | None = None, *, index: str | None = None,
                   coerce_float: bool = False) -> Any:
@@ -370,7 +374,7 @@ class Scanner(ScanSettings, ScanReads):
             index: The column to use as the frame's index.
             coerce_float: Convert decimal columns to floats.
         """
-        return pandas_frame(self.to_arrow(), dtype_backend, index, coerce_float)
+        return self._read_as(lambda result: pandas_frame(result, dtype_backend, index, coerce_float))
 
     def count(self) -> int:
         """Return the number of rows, or of those that `next_batch()` left. They can still be read afterwards."""
