@@ -132,7 +132,7 @@ def test_each_message_is_delivered_once_although_workers_are_killed(tmp_path: Pa
 
 
 def test_a_lost_disk_is_restored_from_a_backup_under_load_as_the_guide_says(tmp_path: Path) -> None:
-    guide = (EXAMPLES.parent / "docs/recovery.md").read_text().partition("## Recover a log")[2]
+    guide = (EXAMPLES.parent / "docs/web_servers.md").read_text().partition("To [recover it]")[2]
     export, back_up, restore = (shlex.split(line, comments=True)
                                 for line in re.search(r"```console\n(.*?)```", guide, re.DOTALL)[1].splitlines())
 
