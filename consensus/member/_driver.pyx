@@ -130,7 +130,7 @@ cdef class DriverBase(FastPathEntry):
         if leader_id in self._ahead or not self.may_offer(update.count > 0):
             return False
         latest = <object> max(update.time_floor, update.last_timestamp, update.safe_time)
-        if not self._clock.is_plausible(latest):    # member/driver.D5
+        if not self._clock.is_plausible(latest):    # driver.py rejects such a message (member/driver.D5).
             return False
         if not self.fast_path.update(self._now_us, self._random.draw(), leader_id, update.term, update.preceding_index,
                                      update.count, update.size_bytes, update.committed_index,
@@ -183,7 +183,8 @@ cdef class DriverBase(FastPathEntry):
             try:
                 while at < fast_path.effect_count and self.failure is None:
                     if not self.perform(&fast_path.effects[at], payload, token):
-                        self._perform_effects(fast_path.take_effects(at, payload, token), 0)      # Y2
+                        # driver.py performs the rest (Y2).
+                        self._perform_effects(fast_path.take_effects(at, payload, token), 0)
                     at += 1
             finally:
                 self._running = False

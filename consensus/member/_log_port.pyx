@@ -71,7 +71,8 @@ cdef class ReplicaLogBase:
     # -- appending -----------------------------------------------------------------------------------------------------
     def append(self, batch, runs, payload, timestamp):
         cdef int64_t size_bytes = 0
-        self._writer.predecessor = predecessor = _last_token(self._pending)     # log_port.L5
+        # If the append before this one fails, this one must fail too (log_port.L5).
+        self._writer.predecessor = predecessor = _last_token(self._pending)
         try:
             token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)
         except LogBackpressure:

@@ -197,7 +197,7 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
             _respond(s, request, VoteDenial.BUSY)
             return
         group_bootstrap.admit(s, request.founders)
-    if s.has_history and s.origin.conflicts_with(request.group_id):    # origin.O4
+    if s.has_history and s.origin.conflicts_with(request.group_id):    # The candidate is of another group (origin.O4).
         _respond(s, request, VoteDenial.BUSY)
         return
     if s.was_removed_with(request.candidate_id):

@@ -138,7 +138,8 @@ class Comparison:
             raise error
         self.rolled_back = self._earlier.part(state_index + 1, _FOR_EVER).rolled_back() if self._is_on_disk else {}
         is_beyond = stored.outcomes.first - 1 > state_index == snapshot_index
-        record = carried if is_beyond or stored.outcomes.last < snapshot_index else stored      # outcome_file.F1
+        # A file that ends before the snapshot predates a leader's snapshot (outcome_file.F1).
+        record = carried if is_beyond or stored.outcomes.last < snapshot_index else stored
         self._applier, self._own = None, record.outcomes_until(snapshot_index, state_index)
         self.agreed_index = max(min(record.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
@@ -251,7 +252,7 @@ class Comparison:
         self._need(self._doubted_index)
         self._wake()        # A peer may be waiting for this outcome.
         if self._is_on_disk and self._own.indexes[-1:] == [self._own.last]:
-            await self.store()      # outcome_file.F2
+            await self.store()      # A crash must not turn this error into a success (outcome_file.F2).
         await self._store_uses()
         if waits:
             await self._until(lambda: self.agreed_index >= self._doubted_index)
@@ -286,7 +287,7 @@ class Comparison:
         except Timeout:
             if self.agreed_index < self._doubted_index:
                 raise
-        await self.store()      # outcome_file.F1
+        await self.store()      # An older file would pass for one from before a leader's snapshot (outcome_file.F1).
         # The first outcome is left out, because a state's hash can have any size.
         carried = Stored(self._own.part(2, index), min(self.agreed_index, index), uses=self.versions.uses_until(index))
         return snapshot._replace(config=snapshot.config + outcome_file.snapshot_field(carried))
@@ -575,7 +576,7 @@ class Comparison:
         elif index <= self._opened_index and None in awaited:
             return 0        # That voter may know of an agreement that a crash has made the others forget.
         elif SUSPECT in outcome and any(differ(outcome, vote) for vote in acknowledged.values()):
-            self._owed_index = index        # C8
+            self._owed_index = index        # A client may have been told that it succeeded (C8).
             return self._diverge(index, acknowledged)
         elif is_held and (until := own.last_before_suspect(index, until)) < index:
             return 0

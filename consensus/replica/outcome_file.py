@@ -59,7 +59,7 @@ class Stored(NamedTuple):
         if last < snapshot_index or (last + 1 < state_index and not self.is_open):
             return Outcomes(state_index + 1, state_index)
         known = replace(self.outcomes, last=state_index).part(0, state_index)
-        if last < state_index:      # F2
+        if last < state_index:      # The last operation may have raised after it stored its index (F2).
             known.add(state_index, UNKNOWN)
             known.older = 0, 0, 0
         return known if known.first <= state_index + 1 else Outcomes(state_index + 1, state_index)

@@ -357,7 +357,8 @@ class RaftReplica(ReplicaCalls):
             origin = found.recovered.origin
             is_checked = self._repairs and origin.lost_term >= max(found.log.last.term, 1) \
                 and (origin.admitted or origin.group_id)
-            refilled_index = origin.vote_floor.index if is_checked else 0       # disk_state.K2
+            # The state may be ahead of a log that is being refilled (disk_state.K2).
+            refilled_index = origin.vote_floor.index if is_checked else 0
             await self._disk_state.resume(found.snapshot, max(found.recovered.last_index, refilled_index))
         elif found.snapshot is not None:
             check_loadable(self.machine, found.snapshot)

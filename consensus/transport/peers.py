@@ -40,7 +40,7 @@ class Peers:
 
     def __init__(self, options: ConnectionOptions) -> None:
         self.options = options
-        self.announced: dict[str, str] = {}     # P4
+        self.announced: dict[str, str] = {}     # The master's addresses override those in Raft configs (P4).
         self._addresses: dict[str, str] = {}
         self._channels: dict[str, Channel] = {}
         self._closing: list[Channel] = []

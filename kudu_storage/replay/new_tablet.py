@@ -49,7 +49,7 @@ from kudu_storage.tablet.stores.auto_increment import store_counter, stored_coun
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.superblock_extras import store_history
 
-_FIRST: Final = OpId(1, 2)      # I3
+_FIRST: Final = OpId(1, 2)      # No replay can mistake such a log for the whole history (I3).
 
 
 @dataclass(frozen=True, slots=True)

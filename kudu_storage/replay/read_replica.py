@@ -139,7 +139,8 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
                         stores=None if rowsets is None else RowStores(stores), until=until,
                         before_search=partial(_note_deaths, rowsets or (), stores))
     if rowsets is not None:
-        replayer.named.flushed_until = newest_flushed(rowsets)      # superblock_age.A3
+        # A later change that is marked as flushed shows that the superblock is stale (superblock_age.A3).
+        replayer.named.flushed_until = newest_flushed(rowsets)
         if log.backup_index:
             replayer.named.backup_index = log.backup_index
     transactions = Transactions({} if superblock is None else superblock.message.txn_metadata,
@@ -147,13 +148,13 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
     read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, transactions, log, report.problems), rows,
                        rowsets, stores, report)
     if log.begins_unread and rowsets is not None:
-        replayer.stop()         # L2
+        replayer.stop()         # Changes after a gap would make some rows newer than the others (L2).
     for segment in read_log(read.driver, log, progress, observe):
         report.segments.append(segment.report)
         report.segment_ops.append(segment.ops)
     if rowsets is not None:
         if log.goes_on_unread:
-            replayer.stop()     # L2
+            replayer.stop()     # The rows are shown as of the last operation that was read (L2).
         replayer.has_lost_commits = superblock is not None and has_lost_commits(replayer, superblock, rowsets)
         if replayer.has_lost_commits:
             _check_reaches_rowsets(read, newest_flushed(rowsets))

@@ -44,7 +44,7 @@ def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | Non
         visible_below = 0
     if read.rowsets is None or read.superblock is None:
         return ReplayedTablet(files.tablet_id, read.rows, read.schemas.layout, at=at, visible_below=visible_below)
-    if read.replayer.problem is not None:           # S2
+    if read.replayer.problem is not None:           # The rowsets may hold operations from after the problem (S2).
         bound = read.replayer.applied_timestamp + 1 if read.replayer.applied_timestamp else 0
         visible_below = bound if visible_below is None else min(bound, visible_below)
     return _with_rowsets(read, read.superblock, read.rowsets, files, blocks, at, visible_below, history_seconds,

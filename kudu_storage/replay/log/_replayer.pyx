@@ -679,7 +679,8 @@ cdef inline int _apply_write(Replayer self, PendingOp* op, int64_t index) except
     if op.committed or self.include_pending:
         status = self.writes.apply(op.request, &write)
     else:
-        status = self.writes.note_keys(op.request, &write, self.applier.spared)         # P2
+        # Later operations must leave the rows of this uncommitted one alone (P2).
+        status = self.writes.note_keys(op.request, &write, self.applier.spared)
     return _event_of(self, status, op, index)
 
 
