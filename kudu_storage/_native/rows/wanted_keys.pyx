@@ -4,7 +4,6 @@ A key is a tuple of raw cells here: predicates carry those, and so do the blocks
 """
 from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.object cimport PyTypeObject
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
@@ -13,6 +12,7 @@ from libc.string cimport memcpy, memset
 from kudu_storage._native.base.byte_buffer cimport (
     ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free,
 )
+from kudu_storage._native.base.tuples cimport new_row_tuple
 from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBlock, ColumnBuffers, value_at
 from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of
@@ -21,10 +21,6 @@ from kudu_storage._native.rows.request cimport RowBatch
 
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.errors import InternalError
-
-cdef extern from "Python.h":
-    object PyType_GenericAlloc(PyTypeObject* type, Py_ssize_t items)
-    void PyObject_GC_UnTrack(object tracked)
 
 # A field's number and wire type, as protobuf combines them.
 cdef enum:
@@ -128,10 +124,9 @@ cdef tuple _key_at(const ColumnBuffers* columns, int32_t count, int64_t row):
 
 
 cdef object _row_at(const ColumnBuffers* columns, int64_t row, tuple described, list kinds, type row_type):
-    cdef object made = PyType_GenericAlloc(<PyTypeObject*> row_type, len(described))
+    cdef object made = new_row_tuple(row_type, len(described))
     cdef const ColumnBuffers* column
     cdef Py_ssize_t i
-    PyObject_GC_UnTrack(made)       # no value refers to anything: the collector need not look at rows
     for i in range(len(described)):
         column = &columns[i]
         if column.validity != NULL and not (column.validity[row >> 3] >> (row & 7)) & 1:
@@ -274,8 +269,7 @@ cdef class RowLookup:
         cdef int32_t[2] offsets
         cdef ColumnBuffers column
         cdef Py_ssize_t i
-        cdef object made = PyType_GenericAlloc(<PyTypeObject*> self.row_type, len(self.described))
-        PyObject_GC_UnTrack(made)
+        cdef object made = new_row_tuple(self.row_type, len(self.described))
         memset(&column, 0, sizeof(ColumnBuffers))
         column.offsets, offsets[0] = offsets, 0
         for i in range(len(self.described)):

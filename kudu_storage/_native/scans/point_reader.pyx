@@ -9,13 +9,13 @@
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.long cimport PyLong_CheckExact
-from cpython.object cimport PyTypeObject
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_SET_ITEM
 from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcpy, memset
 
+from kudu_storage._native.base.tuples cimport new_row_tuple
 from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
 from kudu_storage._native.cfile.bloom cimport city_hash64
 from kudu_storage._native.cfile.cursor cimport ColumnCursor
@@ -45,8 +45,6 @@ from kudu_storage.errors import BadFormat, InvalidArgument
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
     object PyUnicode_DecodeUTF8(const char* data, Py_ssize_t size, const char* errors)
-    object PyType_GenericAlloc(PyTypeObject* type, Py_ssize_t items)
-    void PyObject_GC_UnTrack(object tracked)
 
 cdef enum:
     KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()
@@ -298,14 +296,13 @@ cdef class PointReader:
 
     cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row, ColumnBlock into):
         """The cells as values; those unset are read from the base data of `rows`."""
-        cdef object made = PyType_GenericAlloc(<PyTypeObject*> self.row_type, self.column_count)
+        cdef object made = new_row_tuple(self.row_type, self.column_count)
         cdef object value
         cdef FoundCell cell
         cdef CellOwner owner
         cdef bint prefetches = self.waits
         cdef int32_t i
         owner.unpacked, owner.read = NULL, NULL
-        PyObject_GC_UnTrack(made)       # no value refers to anything: the collector need not look at rows
         for i in range(self.column_count):
             cell = cells[i]
             try:
