@@ -74,6 +74,7 @@ CURRENT_NAMES: Final = {
     "kudu_storage.tablet.row_differences": "kudu_storage.replay.row_differences",
     "kudu_storage.tablet.rowset_dump": "kudu_storage.cli.rowset_dump",
     "kudu_storage.tablet.scans.scan_position": "kudu_storage.table.scan_position",
+    "kudu_storage.wal.shared.log": "kudu_storage.wal.log",
 }
 _FORMER_NAMES: Final = {current: former for former, current in CURRENT_NAMES.items()}
 

@@ -543,8 +543,8 @@ class ReplicaCalls(ReplicaBase):
             self._snapshots.first_index, s.failed_elections, peers,
             None if self.failure is None else str(self.failure), self._failures.all(), self._removal.is_removed,
             self._stalls.stalled_s, self._comparison.agreed_index,
-            None if self._log._scrub is None else self._log._scrub.stats(), self._core.lacks_acknowledged,
-            self._set_aside)
+            None if (scrub := self._log._backend.writable().scrub) is None else scrub.stats(),
+            self._core.lacks_acknowledged, self._set_aside)
 
     def __repr__(self) -> str:
         if self._member is None:

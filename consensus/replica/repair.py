@@ -180,4 +180,4 @@ def advise(error: BaseException) -> None:
 
 def is_retained(log: Log, error: CorruptionError) -> bool:
     """Return whether the segment that the error names is still a part of the log."""
-    return sequence_of_name(error.path or "") in log._closed_sequences()[0]
+    return sequence_of_name(error.path or "") in log._backend.writable().closed_sequences()[0]

@@ -11,10 +11,10 @@ from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import decode, read_bytes
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.scrub.items import Item, file_identity, file_item
-from kudu_storage.scrub.reader import DiskReader
-from kudu_storage.scrub.store_scrub import start_scrub
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.scrub.items import Item, file_identity, file_item
+from kudu_storage.wal.scrub.reader import DiskReader
+from kudu_storage.wal.scrub.store_scrub import start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ def scrub_replica(replica: RaftReplica, log: Log, options: ScrubOptions) -> None
     metadata = file_item("consensus metadata", os.path.join(replica.folder, "consensus-meta", replica.tablet_id),
                          read_consensus_metadata)
     try:
-        start_scrub(log, options,
+        start_scrub(log._backend.writable(), options,
                     lambda: (metadata, *snapshot_items(replica._snapshots.path, replica._snapshots.is_stored)),
                     lambda error: replica._loop.call_soon_threadsafe(replica._found_corruption, error), advise=advise)
     except BaseException:

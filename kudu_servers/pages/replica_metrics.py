@@ -109,7 +109,7 @@ def _values(seen: ReplicaView) -> Row:
             memory_bytes=rows.memory_bytes, rowsets=len(rows.view.flushed),
             log_written_bytes_total=log.writer.state["bytes_written"], log_bytes=sum(one.bytes for one in segments),
             log_anchored_bytes=0 if lowest is None else held_bytes(segments, lowest.index))
-        if log._archive is not None and (archive := log.stats().get("archive")) is not None:
+        if log._backend.writable().archive is not None and (archive := log.stats().get("archive")) is not None:
             values.update(log_archive_pending_bytes=archive["pending_bytes"],
                           log_archive_failing=archive["last_error"] is not None)
     return values

@@ -9,8 +9,8 @@ from kudu_servers.tablet_manager.corruption import CorruptReplicas
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.local_replica.replicated.losses import LOSSES
-from kudu_storage.scrub.store_scrub import Scrubber, start_scrub
 from kudu_storage.scrub.tablets import tablet_listing
+from kudu_storage.wal.scrub.store_scrub import Scrubber, start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
 
 
@@ -26,7 +26,7 @@ class ServerScrub:
     def add(self, tablet: ReplicatedTablet) -> None:
         """Scrub a replica until it is closed. Call it in an executor."""
         store, reference = tablet.store, weakref.ref(tablet)
-        start_scrub(store.log, self._options, tablet_listing(*store.holder.files),
+        start_scrub(store.log._backend.writable(), self._options, tablet_listing(*store.holder.files),
                     lambda error: self._loop.call_soon_threadsafe(self._found, reference(), error), self._scrubber,
                     store.advise)
 

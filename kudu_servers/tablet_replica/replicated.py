@@ -222,7 +222,7 @@ class ReplicatedTablet:
 
     def scrub_stats(self) -> dict[str, Any] | None:
         """Return the results of the replica's scrub, or None if it has none. Safe from any thread."""
-        scrub = self.store.log._scrub
+        scrub = self.store.log._backend.writable().scrub
         return None if scrub is None else scrub.stats()
 
     @property

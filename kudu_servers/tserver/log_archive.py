@@ -32,4 +32,5 @@ def with_archive(options: TabletOptions, archive: ArchiveOptions | None, server_
 def archive_failures(manager: TabletManager) -> list[str]:
     """Return the error of each running replica whose archive fails. Does not block."""
     logs = (replica.tablet.store.log for replica in manager.replicas.values() if replica.tablet is not None)
-    return [str(error) for log in logs if log._archive is not None and (error := log._archive.error) is not None]
+    archives = (log._backend.writable().archive for log in logs)
+    return [str(error) for archive in archives if archive is not None and (error := archive.error) is not None]

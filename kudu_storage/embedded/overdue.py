@@ -32,7 +32,7 @@ _KINDS: Final = ("rowset_gc", "undo_gc", "merge", "minor_delta", "major_delta")
 
 def run_overdue_maintenance(log: Log, maintenance: Maintenance, maintained: MaintainedTablet, policy: Policy) -> None:
     """Flush, compact and run log GC if that is overdue. A failure is logged: a tablet must open on a full disk."""
-    if not log._is_gc_overdue:
+    if not log._backend.writable().is_gc_overdue:
         return
     try:
         facts = maintained.facts()
@@ -43,7 +43,7 @@ def run_overdue_maintenance(log: Log, maintenance: Maintenance, maintained: Main
             _compact(maintained, policy)
     except KuduStorageError as error:
         _log.warning("tablet %s: overdue maintenance failed, and is left for later: %s", maintained.tablet_id, error)
-    log._run_overdue_gc()
+    log._backend.writable().run_overdue_gc()
 
 
 def _held_segment_count(log: Log, facts: TabletFacts) -> int:

@@ -373,7 +373,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             if settings.in_background and not leader.is_read_only:
                 scheduler = process_scheduler()
                 if scheduler.policy.enabled:
-                    port.log._record_anchors()
+                    port.log._backend.writable().record_anchors()
                     run_overdue_maintenance(port.log, maintenance, maintained, scheduler.policy)
                 tablet._join_scheduler(scheduler)
             return tablet
@@ -660,11 +660,11 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
         """Begin the scrub that these options of `open()` ask for, unless it has begun."""
         if (wanted := _scrub_options(options)) is None:
             return
-        if (running := self.log._scrub) is None:
-            from kudu_storage.scrub.store_scrub import start_scrub  # Other tablets start faster without these.
+        if (running := self.log._backend.writable().scrub) is None:
             from kudu_storage.scrub.tablets import tablet_listing
+            from kudu_storage.wal.scrub.store_scrub import start_scrub
 
-            start_scrub(self.log, wanted, tablet_listing(*self._holder.files))
+            start_scrub(self.log._backend.writable(), wanted, tablet_listing(*self._holder.files))
         elif running.options != wanted:
             raise InvalidArgument(f"the tablet is shared with scrub={running.options.interval_s:g} and "
                                   f"scrub_rate={running.options.bytes_per_s}", path=self.path,
@@ -723,7 +723,7 @@ class Tablet(TabletReading, TableWrites, NewOperations[WriteOperation]):
             "rows": self._rows.counts(), "anchors": self._anchors(), "log": self._port.stats(),
             "block_cache": self._maintenance.cache_stats(), "maintenance": self._maintenance_stats(),
             **({} if self._expiry is None else {"ttl": self._expiry.stats()}),
-            **({} if self.log._scrub is None else {"scrub": self.log._scrub.stats()}),
+            **({} if (scrub := self.log._backend.writable().scrub) is None else {"scrub": scrub.stats()}),
         }
 
     def _maintenance_stats(self) -> dict[str, Any]:

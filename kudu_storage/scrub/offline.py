@@ -21,11 +21,11 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY, read_superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.generation import Generation, generation_file
-from kudu_storage.scrub.items import Item, file_identity, file_item, problem_of
-from kudu_storage.scrub.reader import DiskReader
 from kudu_storage.scrub.tablets import BlockItems, superblock_item
 from kudu_storage.wal.backup.throttle import Throttle
 from kudu_storage.wal.reader import list_segments
+from kudu_storage.wal.scrub.items import Item, file_identity, file_item, problem_of
+from kudu_storage.wal.scrub.reader import DiskReader
 from kudu_storage.wal.tools.verify import VerifyReport, verify
 
 

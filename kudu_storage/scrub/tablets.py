@@ -26,9 +26,9 @@ from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.generation import Generation
-from kudu_storage.scrub.items import Item, Listing, file_item
-from kudu_storage.scrub.reader import DiskReader
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
+from kudu_storage.wal.scrub.items import Item, Listing, file_item
+from kudu_storage.wal.scrub.reader import DiskReader
 
 if TYPE_CHECKING:
     from kudu_storage.tablet.stores.metadata import TabletMetadata

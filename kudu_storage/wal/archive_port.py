@@ -1,4 +1,4 @@
-"""What a log needs of its archive. The package `archive` builds on the log's readers, so the log imports it by name."""
+"""What a log needs of its archive. Only a log that has one imports the package `archive`."""
 from __future__ import annotations
 
 from collections.abc import Callable

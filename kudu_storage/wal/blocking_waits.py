@@ -5,10 +5,10 @@ import contextlib
 import math
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
+from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.errors import LogBackpressure, RequestWithdrawn, WaitTimeout
 from kudu_storage.process.event_waiter import EventWaiter
 
@@ -17,10 +17,16 @@ ROOM_POLL_S: Final = 0.05
 _POLL_S: Final = 0.01
 
 
-def with_room(log: LogAppender, append: Callable[[LogWriter], Append], timeout_s: float | None = None) -> Append:
+class WriterHolder(Protocol):
+    """A log's backend. A truncation may replace its writer during a wait."""
+
+    writer: LogWriter
+
+
+def with_room(log: WriterHolder, append: Callable[[LogWriter], Append], timeout_s: float | None = None) -> Append:
     until = math.inf if timeout_s is None else time.monotonic() + timeout_s
     while True:
-        writer = log._writer
+        writer = log.writer
         with contextlib.suppress(LogBackpressure):
             return append(writer)
         writer.hurry()

@@ -22,10 +22,10 @@ from typing import Any, Final, TypeVar
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
-from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter
+from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.errors import LogBackpressure, WaitTimeout
 from kudu_storage.process.event_loop import running_loop
-from kudu_storage.wal.blocking_waits import ROOM_POLL_S, no_room
+from kudu_storage.wal.blocking_waits import ROOM_POLL_S, WriterHolder, no_room
 
 _T = TypeVar("_T")
 _POLL_S: Final = 0.01
@@ -260,12 +260,12 @@ def _is_pending(writer: LogWriter, index: int) -> bool:
 _lines: dict[tuple[int, int], tuple[asyncio.Lock, set[object]]] = {}
 
 
-async def append_in_line(log: LogAppender, batch: list[Any], timeout_s: float | None) -> Append:
+async def append_in_line(log: WriterHolder, batch: list[Any], timeout_s: float | None) -> Append:
     """Append after the tasks that are waiting for room, and await the token."""
     loop, token = asyncio._get_running_loop() or running_loop(), None
     if not _lines or (id(loop), id(log)) not in _lines:
         try:
-            token = log._writer.append_many(batch)
+            token = log.writer.append_many(batch)
         except LogBackpressure:
             token = None
     if token is not None and timeout_s is None:
@@ -276,18 +276,18 @@ async def append_in_line(log: LogAppender, batch: list[Any], timeout_s: float | 
             return await token
     except TimeoutError:
         if token is None:
-            raise no_room(log._writer, timeout_s) from None
-        raise WaitTimeout(f"the entries are not acknowledged after {timeout_s:g} s", path=log._writer.path,
+            raise no_room(log.writer, timeout_s) from None
+        raise WaitTimeout(f"the entries are not acknowledged after {timeout_s:g} s", path=log.writer.path,
                           intact="they may still be acknowledged, but not after later ones") from None
 
 
-async def _append_with_room(key: tuple[int, int], log: LogAppender, batch: list[Any]) -> Append:
+async def _append_with_room(key: tuple[int, int], log: WriterHolder, batch: list[Any]) -> Append:
     turn, members = _lines.setdefault(key, (asyncio.Lock(), set()))
     members.add(member := object())
     try:
         async with turn:
             while True:
-                writer = log._writer
+                writer = log.writer
                 index = writer.written_index
                 with contextlib.suppress(LogBackpressure):
                     return writer.append_many(batch)

@@ -12,10 +12,11 @@ from __future__ import annotations
 
 import contextlib
 import math
+import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry, EntryIterator
@@ -28,10 +29,9 @@ from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWri
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
 from kudu_storage.wal.blocking_waits import wait_written
-from kudu_storage.wal.log_reader import Source, View
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_directory import LogDirectory
+from kudu_storage.wal.log_reader import LogReading, Source, View
+from kudu_storage.wal.segment_list import SegmentList
 
 # Bytes that are read at once in an event loop.
 _PART_BYTES: Final = 64 << 10
@@ -40,11 +40,29 @@ _SLICE_S: Final = 0.25
 _T = TypeVar("_T")
 
 
+class FollowedLog(Protocol):
+    """What a follower needs of a writable backend (log/backend.py)."""
+
+    directory: LogDirectory
+    mutex: threading.RLock
+
+    @property
+    def public(self) -> object: ...
+    @property
+    def reading(self) -> LogReading: ...
+    @property
+    def writer(self) -> LogWriter: ...
+    def require_open(self) -> None: ...
+    def start_index(self, from_index: int | None, written: int) -> int: ...
+    def view(self) -> tuple[dict[str, Any], SegmentList]: ...
+
+
 class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     """The iterator that `Log.tail()` returns. Use it from one thread or task at a time."""
 
-    def __init__(self, log: Log, from_index: int | None, timeout: Duration | None) -> None:
-        self._log: Log | None = log             # None: ended
+    def __init__(self, log: FollowedLog, from_index: int | None, timeout: Duration | None) -> None:
+        self._log: FollowedLog | None = log     # None: ended
+        self._kept_alive = log.public
         self._from_index = from_index
         self._timeout = seconds_of(timeout)
         self._index = 0                         # of the next entry; 0: not begun
@@ -57,7 +75,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     def close(self) -> None:
         """Release the log. Further iteration ends at once."""
-        self._log = self._now = self._source = None
+        self._log = self._kept_alive = self._now = self._source = None
         self._part.clear()
 
     async def aclose(self) -> None:
@@ -69,30 +87,30 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         return self
 
     # -- both ----------------------------------------------------------------------------------------------------------
-    def _beginning(self, log: Log) -> tuple[int, int]:
+    def _beginning(self, log: FollowedLog) -> tuple[int, int]:
         """Return the number of truncations so far, and the first index. Later truncations are noticed."""
-        log._require_open()
-        return log._reading.truncations.count, log._start(self._from_index, log._writer.written_index)
+        log.require_open()
+        return log.reading.truncations.count, log.start_index(self._from_index, log.writer.written_index)
 
-    def _is_there(self, log: Log) -> bool:
+    def _is_there(self, log: FollowedLog) -> bool:
         """Whether the next entry is acknowledged.
 
         Raises NotYetWritten if returned entries were truncated, or LogClosed.
         """
-        self._truncations = log._reading.check_follows(self._index, self._truncations)
-        if self._index > log._writer.written_index:
+        self._truncations = log.reading.check_follows(self._index, self._truncations)
+        if self._index > log.writer.written_index:
             return False
-        log._require_open()                     # closed with entries that this follower has not seen: it is notified
+        log.require_open()                     # closed with entries that this follower has not seen: it is notified
         return True
 
-    def _view_of(self, log: Log) -> View:
-        return log._view
+    def _view_of(self, log: FollowedLog) -> View:
+        return log.view
 
-    def _source_of(self, log: Log) -> Source:
-        return log._reading.source(self._view_of(log), self._truncations)
+    def _source_of(self, log: FollowedLog) -> Source:
+        return log.reading.source(self._view_of(log), self._truncations)
 
-    def _entries(self, log: Log, source: Source, max_bytes: int | None = None) -> Iterator[Entry]:
-        return EntryIterator(source, self._index, log._writer.written_index, max_bytes)
+    def _entries(self, log: FollowedLog, source: Source, max_bytes: int | None = None) -> Iterator[Entry]:
+        return EntryIterator(source, self._index, log.writer.written_index, max_bytes)
 
     def _drop_entries(self) -> None:
         """Their source may have gone on after a truncation above the entries that were returned until then."""
@@ -100,19 +118,19 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             self._truncations = self._source.truncation_count
         self._now = self._source = None
 
-    def _require_to_come(self, log: Log, error: Collected | NotYetWritten) -> None:
+    def _require_to_come(self, log: FollowedLog, error: Collected | NotYetWritten) -> None:
         """Raise `error` unless the next entry is still to come, in which case a truncation caused it.
 
         An entry that was not yet written at the time of the read may have been written since.
         """
-        self._truncations = log._reading.check_follows(self._index, self._truncations)
-        if isinstance(error, Collected) and self._index <= log._writer.written_index:
+        self._truncations = log.reading.check_follows(self._index, self._truncations)
+        if isinstance(error, Collected) and self._index <= log.writer.written_index:
             raise error
 
-    def _is_replaced(self, log: Log, writer: LogWriter) -> bool:
+    def _is_replaced(self, log: FollowedLog, writer: LogWriter) -> bool:
         """Whether a truncation has closed this writer and replaced it."""
-        with log._mutex:
-            return writer is not log._writer
+        with log.mutex:
+            return writer is not log.writer
 
     # -- for -----------------------------------------------------------------------------------------------------------
     def __iter__(self) -> LogFollower:
@@ -147,9 +165,9 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             elif not self._wait(log):
                 self.close()
 
-    def _wait(self, log: Log) -> bool:
+    def _wait(self, log: FollowedLog) -> bool:
         """Wait for the next entry. Returns False after the timeout, or if the log is closed or the thread abandoned."""
-        writer = log._writer
+        writer = log.writer
         until = math.inf if self._timeout is None else time.monotonic() + self._timeout
         with waiting_thread(for_ever=self._timeout is None) as thread:
             while True:
@@ -181,7 +199,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
                 if log is None:
                     raise StopAsyncIteration
                 if self._part:
-                    if log._reading.truncations.count == self._truncations:
+                    if log.reading.truncations.count == self._truncations:
                         entry = self._part.popleft()
                         self._index = entry.index + 1
                         return entry
@@ -195,36 +213,36 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         finally:
             self._busy = False
 
-    async def _read_part(self, log: Log) -> None:
-        def read(log: Log) -> list[Entry]:      # all or none: what fails halfway may have been replaced
+    async def _read_part(self, log: FollowedLog) -> None:
+        def read(log: FollowedLog) -> list[Entry]:      # all or none: what fails halfway may have been replaced
             return list(self._entries(log, self._source_of(log), _PART_BYTES))
 
         try:
-            self._part.extend(await self._read(log, read, is_quick=log._writer.cached(self._index) is not None))
+            self._part.extend(await self._read(log, read, is_quick=log.writer.cached(self._index) is not None))
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
 
-    async def _read(self, log: Log, read: Callable[[Log], _T], *, is_quick: bool) -> _T:
+    async def _read(self, log: FollowedLog, read: Callable[[FollowedLog], _T], *, is_quick: bool) -> _T:
         """Call a function that changes nothing: in the loop's thread if it is quick and would not wait (F3)."""
-        log._require_open()
-        if is_quick and not log._writer.awaits_recovery:
+        log.require_open()
+        if is_quick and not log.writer.awaits_recovery:
             with uninterrupted:
-                if log._mutex.acquire(blocking=False):
+                if log.mutex.acquire(blocking=False):
                     try:
                         with contextlib.suppress(WaitTimeout), given_up_when(lambda: True):
                             return read(log)
                     finally:
-                        log._mutex.release()
+                        log.mutex.release()
         return await self._read_in_thread(log, read)
 
-    async def _read_in_thread(self, log: Log, read: Callable[[Log], _T]) -> _T:
+    async def _read_in_thread(self, log: FollowedLog, read: Callable[[FollowedLog], _T]) -> _T:
         return await in_thread(read, log)
 
-    async def _await_next(self, log: Log) -> bool:
+    async def _await_next(self, log: FollowedLog) -> bool:
         """Await the next entry. Returns False after the timeout, or if the log is closed."""
         from kudu_storage.wal.log_waiters import written
 
-        writer = log._writer
+        writer = log.writer
         try:
             return await written(writer, self._index, self._timeout)
         except WaitTimeout:

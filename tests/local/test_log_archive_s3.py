@@ -105,7 +105,7 @@ def test_an_outage_at_any_request_holds_the_log_and_shows_no_secret(tmp_path, re
             except DiskError as error:
                 log.append(b"y").wait()
                 log.gc()
-                said = f"{error} {log.stats()} {log.gc().blocked_by} {caplog.text} {log._options}"
+                said = f"{error} {log.stats()} {log.gc().blocked_by} {caplog.text} {log._backend.writable().options}"
                 assert "s3://bucket/wal/" in said and "hidden" not in said and "test-access-key" not in said
             relay.allow()
             log.flush_archive()

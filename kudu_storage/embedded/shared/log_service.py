@@ -73,11 +73,11 @@ class LogService(Service):
             wait_s: How long to wait if there is no entry.
         """
         def read(index: int | None) -> tuple[int, int, list[Entry]]:
-            source, first, last, _ = self.log._range(index, None)
+            source, first, last, _ = self.log._backend.entry_range(index, None)
             size_bytes = _PART_BYTES if max_bytes is None else min(max_bytes, _PART_BYTES)
             entries: list[Entry] = list(EntryIterator(source, first, min(end or last, last), size_bytes))
             if after is not None:
-                self.log._require_entry(*after)
+                self.log._backend.writable().require_entry(*after)
             return first, last, entries
 
         def wait_and_read() -> tuple[int, int, list[Entry]]:

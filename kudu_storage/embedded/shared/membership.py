@@ -82,7 +82,7 @@ def _hand_over_archived() -> None:
     """Close what a worker owns and archives, or guests could write after it has archived its last segment."""
     for membership in _memberships:
         link = membership.link
-        if (service := link.local) is not None and service.log._options.archive is not None:
+        if (service := link.local) is not None and service.log._backend.writable().options.archive is not None:
             membership._link = link.successor()
             with contextlib.suppress(KuduStorageError):     # The log has reported any loss.
                 link.close("the end of the worker")

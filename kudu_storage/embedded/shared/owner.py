@@ -219,7 +219,8 @@ class Owner:
     def _restore(self) -> bool:
         """Listen on a new socket, unless the directory is gone or is another's (O4). Returns whether it does."""
         with self._mutex:
-            if self._is_closed or not any(service.log._directory.is_own for service in self._services.values()):
+            if self._is_closed or not any(service.log._backend.writable().directory.is_own
+                                          for service in self._services.values()):
                 return False
             if not self.is_current:
                 if (lock := _take_lock(self._directory)) is None:

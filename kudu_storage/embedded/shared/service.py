@@ -119,7 +119,7 @@ class Service:
         return self.log._closed or self.log._writer.is_poisoned
 
     def require_durability(self, durability: str) -> None:
-        if durability != (own := self.log._options.durability_text):
+        if durability != (own := self.log._backend.writable().options.durability_text):
             raise InvalidArgument(f"cannot use durability {durability!r}, because another process shares the directory "
                                   f"with durability {own!r}", path=self.log.path,
                                   advice="the same durability in all processes")
@@ -129,7 +129,7 @@ class Service:
 
         A process that names no archive gets this one, or its log GC would remove segments that are not archived.
         """
-        own = self.log._options.archive
+        own = self.log._backend.writable().options.archive
         wanted = check_archive(arguments.get("archive"), arguments.get("archive_timeout", ARCHIVE_TIMEOUT))
         if wanted is None:
             return {} if own is None else own.arguments
@@ -144,7 +144,7 @@ class Service:
 
     def dismiss(self, connection: Connection) -> None:
         """End a guest's connection, and tell it if entries that were acknowledged before their sync may be lost."""
-        if self.log._writer.is_poisoned and self.log._options.durability != FSYNC:
+        if self.log._writer.is_poisoned and self.log._backend.writable().options.durability != FSYNC:
             connection.send(message(FAILURE, 0, encode(self.log._writer.poisoned())))
         connection.end()
 

@@ -25,6 +25,7 @@ from kudu_storage.process.event_loop import current_loop
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import FSYNC, LogOptions
 from kudu_storage.wal.stopped_waits import unless_stopped
@@ -35,17 +36,26 @@ _LOOP_PATIENCE_S: Final = 0.25      # for the owner, before an event loop reads 
 _REPORTS: Final = (*log_service.PROPERTIES, "consumers", "stats")
 
 
+class _LinkedBackend(LogBackend):
+    def __init__(self, membership: Membership[Any], path: str, given_path: str) -> None:
+        super().__init__(path, given_path)
+        self._membership = membership
+
+    @property
+    def is_closed(self) -> bool:        # type: ignore[override]
+        return self._membership.link.is_closed
+
+    def refusal(self, what: str) -> KuduStorageError:
+        return Unsupported(f"{what} is not available for the log of a shared tablet", path=self.path)
+
+
 class TabletLog(Log):
     """It has the methods of `Log` that do not write entries, and can be used after a fork."""
 
     def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
         self._membership: Membership[LogService] = membership
-        self._given_path, self._path = directory, real_directory       # A link in the first may be removed.
+        super().__init__(_LinkedBackend(membership, real_directory, directory))
         self._options = options
-
-    @property
-    def path(self) -> str:
-        return self._given_path
 
     def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
         return getattr, (vars(self)["_shared_tablet"], "log")
@@ -53,13 +63,6 @@ class TabletLog(Log):
     @property
     def _link(self) -> Link[LogService]:
         return self._membership.link
-
-    @property
-    def _closed(self) -> bool:      # type: ignore[override]
-        return self._link.is_closed
-
-    def _require_own(self) -> None:
-        """Do nothing: a forked child has a link of its own."""
 
     def _record_end(self) -> None:
         if self._options.durability == FSYNC:
@@ -69,9 +72,6 @@ class TabletLog(Log):
                 service.log._record_end()
             else:
                 self._link.call("log", "sync", (), {}, timeout=_OWNER_PATIENCE_S)
-
-    def _note_exception(self) -> None:
-        """Do nothing: the tablet reports its own losses."""
 
     def flush(self, timeout: Duration | None = None) -> None:
         link = self._link
@@ -164,9 +164,6 @@ class TabletLog(Log):
     def _holder_pid(self) -> int | None:
         return owner_pid(self._link.directory)
 
-    def refresh(self) -> None:
-        self._require_open()
-
     def _forward(self, name: str, *arguments: Any, **options: Any) -> Any:
         if (service := self._membership.local) is not None:
             found = getattr(service.log, name)
@@ -183,7 +180,7 @@ class TabletLog(Log):
             self._link.call("set_term", whole_number(term, "a term"))
 
     def _refusal(self, what: str) -> KuduStorageError:
-        return Unsupported(f"{what} is not available for the log of a shared tablet", path=self._path)
+        return self._backend.refusal(what)
 
     def __repr__(self) -> str:
         role = "closed" if self._closed else "shared" if self._link.local is None else "shared, owned by this process"

@@ -140,4 +140,4 @@ class KeptLog:
             if self._alterations:
                 write_log_start(self.log.path, plan.keep[0].sequence, self._disk)
             self._versions.clear()
-            return self.log._gc(plan.keep[0].sequence).bytes
+            return self.log._backend.writable().gc(plan.keep[0].sequence).bytes

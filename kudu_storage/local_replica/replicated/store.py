@@ -72,8 +72,8 @@ class ReplicaStore:
                                 **log_options)
             opened.callback(self._close_log)
             record_durability(self.log.path, self.disk, is_synced=is_synced)
-            if self.log._archive is not None:
-                self.log._archive.advise = self.advise
+            if (archive := self.log._backend.writable().archive) is not None:
+                archive.advise = self.advise
             self.lost_tail = LostTail(self.log, self.disk)
             opened.callback(self.lost_tail.close)
             self.metadata = TabletMetadata(path, superblock.message, tenant.blocks, disk=self.disk)

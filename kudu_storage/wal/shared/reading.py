@@ -7,7 +7,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.blocking import withdrawable
@@ -22,10 +22,7 @@ from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.shared.files import SharedFiles
 from kudu_storage.wal.shared.layout import Cell, Lock
 from kudu_storage.wal.shared.locks import Wait, holder_of, holder_text
-from kudu_storage.wal.tail_reader import LogFollower
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.log import Log
+from kudu_storage.wal.tail_reader import FollowedLog, LogFollower
 
 _T = TypeVar("_T")
 
@@ -106,26 +103,26 @@ class SharedReading(LogReading):
 class SharedFollower(LogFollower):
     """Its timeout also covers the wait for a process that is truncating or recovering the log."""
 
-    def _beginning(self, log: Log) -> tuple[int, int]:
+    def _beginning(self, log: FollowedLog) -> tuple[int, int]:
         with limited(self._timeout):
             return super()._beginning(log)
 
-    async def _read_in_thread(self, log: Log, read: Callable[[Log], _T]) -> _T:
+    async def _read_in_thread(self, log: FollowedLog, read: Callable[[FollowedLog], _T]) -> _T:
         """The task waits for the other process, so that many readers do not occupy the loop's executor."""
-        wait = Wait(log._path)
+        wait = Wait(log.directory.path)
         with limited(self._timeout):
             while True:
                 with suppress(WaitTimeout):
                     return await withdrawable(read, log, is_given_up=lambda: True)
-                log._require_open()
-                wait.check(lambda: holder_text(holder_of(log._directory.lock.fd, Lock.RETENTION), Lock.RETENTION))
+                log.require_open()
+                wait.check(lambda: holder_text(holder_of(log.directory.lock.fd, Lock.RETENTION), Lock.RETENTION))
                 await sleep(min(wait.waited_s / 10, GIVE_UP_POLL_S))
 
-    def _view_of(self, log: Log) -> View:
+    def _view_of(self, log: FollowedLog) -> View:
         timeout_s = self._timeout
 
         def view() -> tuple[dict[str, Any], SegmentList]:
             with limited(timeout_s):
-                return log._view()
+                return log.view()
 
         return view

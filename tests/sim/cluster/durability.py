@@ -87,7 +87,7 @@ def _cuts_off_zeros(entry: Entry) -> bool:
 
 def _closes_segment_for_archive(owner: object, entry: Entry) -> bool:
     """The archive's timeout may write a footer at any moment. Nobody waits for that sync, and no entry needs it."""
-    return isinstance(owner, KeptLog) and owner.log._archive is not None and entry.size <= _FOOTER_BYTES_MAX
+    return isinstance(owner, KeptLog) and owner.log._backend.archive is not None and entry.size <= _FOOTER_BYTES_MAX
 
 
 def _unsynced(path: Path) -> set[Entry]:

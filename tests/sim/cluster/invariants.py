@@ -159,7 +159,7 @@ def _record_failure(_: None, __: ManagedReplica, error: BaseException) -> None:
 
 def _record_collected(freed_bytes: int, kept: KeptLog) -> None:
     """checks/archive.py looks for the last segment that log GC has deleted."""
-    if freed_bytes and kept.log._archive is not None:
+    if freed_bytes and kept.log._backend.writable().archive is not None:
         uuid, name = next(iter(_recorded)).name, segment_name(kept.log.segments()[0].sequence - 1)
         journal.append("collected", (uuid, os.path.basename(kept.log.path), name))
 

@@ -12,7 +12,7 @@ from kudu_storage import Log, Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.embedded import overdue
 from kudu_storage.fs.blocks import container_loader
-from kudu_storage.wal import log as log_module
+from kudu_storage.wal.log import backend as log_module
 
 KEY = b"k" * 32
 OPENINGS_MAX = 8
@@ -47,7 +47,7 @@ def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key, mo
             log.append(b"ran").wait()
             shutil.copytree(log.path, tmp_path / str(run + 1), ignore=shutil.ignore_patterns("index.*"))
             assert len(log.segments()) <= OPENINGS_MAX
-            log._archive.suspend()      # A killed program does not archive its last segment.
+            log._backend.writable().archive.suspend()      # A killed program does not archive its last segment.
     (timeline,) = (tmp_path / "archive").iterdir()
     assert len(list(timeline.glob("wal-*"))) >= 2 * OPENINGS_MAX
 

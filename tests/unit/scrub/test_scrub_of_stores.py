@@ -20,10 +20,10 @@ from support.waiting import WAIT_S, wait_until
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import InvalidArgument, NoSpace
-from kudu_storage.scrub.items import problem_of
-from kudu_storage.scrub.reader import DiskReader
-from kudu_storage.scrub.segments import segment_items
 from kudu_storage.scrub.tablets import tablet_listing
+from kudu_storage.wal.scrub.items import problem_of
+from kudu_storage.wal.scrub.reader import DiskReader
+from kudu_storage.wal.scrub.segments import segment_items
 from kudu_storage.wal.tools.verify import verify
 
 KEY = bytes(range(32))
@@ -106,7 +106,7 @@ def test_the_command_succeeds_only_if_it_has_read_an_intact_log(tmp_path):
 @pytest.mark.parametrize("change", [lambda log: log.gc(), lambda log: (log.truncate_after(1), append(log, 3))])
 def test_a_segment_that_the_log_removes_during_its_read_is_no_problem(tmp_path, kind, change):
     with new_log(tmp_path, **kind) as log:
-        items, changes = list(segment_items(log._joined or log)), [change]
+        items, changes = list(segment_items(log._backend.writable())), [change]
         reader = DiskReader(None, lambda _: changes and changes.pop()(log))
         assert [problem_of(item, reader) for item in (items[2], *items)] == [None] * 6
         assert not (tmp_path / "wal-000000004").exists()
@@ -194,7 +194,7 @@ def test_a_store_that_is_dropped_during_a_pass_is_released(tmp_path, new):
     kind = Log if new is new_log else Tablet
     stores = [kind.open(tmp_path, scrub=True, scrub_rate=1)]
     wait_until(lambda: stores[0].stats()["scrub"]["read_bytes"] > 0)
-    scrub = getattr(stores[0], "log", stores[0])._scrub
+    scrub = getattr(stores[0], "log", stores[0])._backend.scrub
     stores.clear()
     wait_until(lambda: gc.collect() >= 0 and scrub.has_ended)
     scrub.close()
@@ -208,7 +208,7 @@ def test_a_lack_of_descriptors_interrupts_a_pass_and_is_no_problem(tmp_path, cap
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
         try:
-            wait_until(lambda: "wal-0" in (log._scrub.stats()["last_error"] or ""))
+            wait_until(lambda: "wal-0" in (log._backend.writable().scrub.stats()["last_error"] or ""))
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
         assert not problems_of(log) and log.stats()["scrub"]["last_error"] is None
@@ -238,7 +238,7 @@ Tablet.open("tablet").close()
 assert not [name for name in sys.modules if "scrub" in name]
 log, tablet = Log.open("log", shared=True, scrub=True, scrub_rate="64KiB"), Tablet.open("tablet", scrub=True)
 loaded = set(sys.modules), set(protos._classes)
-while not (log._joined._scrub.stats()["read_bytes"] and tablet.log._scrub.stats()["last_pass"]):
+while not (log._backend.writable().scrub.stats()["read_bytes"] and tablet.log._backend.scrub.stats()["last_pass"]):
     time.sleep(0.001)
 assert loaded == (set(sys.modules), set(protos._classes))
 if os.fork():

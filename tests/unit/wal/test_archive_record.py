@@ -162,7 +162,7 @@ def test_closing_archives_the_rest_while_a_worker_that_has_finished_is_still_the
     with open_log(shared=True) as first, open_log(shared=True) as second:
         worker, last = (second, first) if turn_of else (first, second)
         worker.append(b"x").wait()
-        worker._log._archive.finish()
+        worker._backend.writable().archive.finish()
         assert numbers("archive") == []
         last.close()
         assert numbers("archive") == [1] and not caplog.text

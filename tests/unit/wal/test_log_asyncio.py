@@ -436,7 +436,7 @@ def test_waiters_that_are_first_made_for_a_replaced_writer_serve_the_new_one(tmp
             replaced = log.writer
             log.truncate_after(1)
             replaced.waiter_factory(replaced)       # as an await does that began just before the truncation
-            waiters = log._awaiting._waiters
+            waiters = log._backend._awaiting._waiters
             assert waiters._writer is log.writer is not replaced
             assert (await log.append(b"new")).last.index == 2
 

@@ -82,7 +82,7 @@ def test_the_policy_of_a_first_process_that_shows_none_applies(tmp_path, monkeyp
 
 @pytest.mark.simulated
 def test_only_a_stricter_process_waits_for_a_log_gc_in_progress(tmp_path):
-    with opened(tmp_path, shared=True) as log, log._log._files.locks.holding(Lock.RETENTION):
+    with opened(tmp_path, shared=True) as log, log._backend.writable()._files.locks.holding(Lock.RETENTION):
         opened(tmp_path, shared=True).close()
         with ThreadPoolExecutor(1) as thread, pytest.raises(WaitTimeout, match="removing segments"):
             thread.submit(opened, tmp_path, shared=True, retention=RetentionPolicy(4), timeout=2).result()
@@ -97,7 +97,7 @@ def test_what_can_be_read_after_a_killed_log_gc_can_be_retained(holder, first_se
         log.consumer("old", from_index=7).close()
         if holder == "earlier anchor":
             log.anchor(first_sequence, "audit")
-        page = other._log._page
+        page = other._backend.writable()._page
         page.store(Cell.ANCHOR_FLOOR, 6), page.store(Cell.FIRST_SEQUENCE, first_sequence)
         if holder == "consumer":
             log.consumer("new").close()

@@ -101,9 +101,9 @@ def test_an_entry_rewritten_during_a_lookup_is_not_reported_as_collected(tmp_pat
         def locate(index: int, view: object) -> None:
             log.append(b"again").wait()         # after the look that did not find it
 
-        monkeypatch.setattr(log._reading, "locate", locate)
+        monkeypatch.setattr(log._backend.writable().reading, "locate", locate)
         with pytest.raises(NotYetWritten, match="written again"):
-            log._reading.source(log._view)(2)
+            log._backend.writable().reading.source(log._backend.writable().view)(2)
 
 
 def test_writes_beside_replaced_ones_are_passed_on_as_they_were_logged(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, LogClosed, RequestWithdrawn, TabletClosed, WaitTimeout
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.wal import stopped_waits
-from kudu_storage.wal.shared import joined_log
+from kudu_storage.wal.log import joined
 from kudu_storage.wal.shared.layout import Lock
 
 simulated = pytest.mark.simulated
@@ -41,15 +41,15 @@ def log(tmp_path):
 def rewriting(log):
     """Another participant is within a truncation."""
     with Log.open(log.path, shared=True) as other:
-        with other._joined._files.recovered(Lock.POSITIONS):
-            other._joined._page.begin_rewrite()
+        with other._backend.writable()._files.recovered(Lock.POSITIONS):
+            other._backend.writable()._page.begin_rewrite()
             yield
-        other._joined._files.recover()
+        other._backend.writable()._files.recover()
 
 
 @pytest.fixture
 def impatient(monkeypatch):
-    for module in joined_log, shared_writer:
+    for module in joined, shared_writer:
         monkeypatch.setattr(module, "SILENT_S", 0.3)
 
 
@@ -201,7 +201,7 @@ async def test_reports_and_new_consumers_do_not_wait_for_a_stopped_process(reque
 HOLDER = """
 import os, signal, sys
 from kudu_storage import Log
-with Log.open(sys.argv[1], shared=True) as log, log._joined._files.recovered():
+with Log.open(sys.argv[1], shared=True) as log, log._backend.writable()._files.recovered():
     os.kill(os.getpid(), signal.SIGSTOP)
 """
 IMPATIENT = """

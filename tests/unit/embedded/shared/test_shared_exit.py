@@ -27,7 +27,7 @@ def test_the_appends_of_a_program_are_written_at_its_exit_even_after_a_recovery(
         from kudu_storage import Log
 
         first, second = (Log.open(path, create=True, shared=True) for _ in range(2))
-        first._log._writer.poison(errno.EIO)
+        first._backend.writable().writer.poison(errno.EIO)
         second.append(b"entry")
         """, tmp_path)
     with Log.open(tmp_path) as log:

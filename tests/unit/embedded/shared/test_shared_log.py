@@ -210,7 +210,7 @@ def test_only_the_last_process_closes_the_segment(path, first, second):
 
 def test_the_segment_is_closed_if_the_last_two_processes_leave_at_once(path, first, second, monkeypatch):
     first.append(b"1").wait()
-    participants = first._log._files.participants
+    participants = first._backend.writable()._files.participants
     monkeypatch.setattr(participants, "leave", lambda leave=participants.leave: second.close() or leave())
     first.close()
     assert [bool(segment.footer) for segment in verify(path).segments] == [True]
@@ -277,7 +277,7 @@ def test_a_schema_and_a_term_outlast_the_process_that_set_them_and_are_encrypted
 
 def test_an_empty_log_begins_where_its_first_process_says(path):
     with Log.open(path, create=True, shared=True, begin=OpId(4, 40)) as first, Log.open(path, shared=True) as second:
-        first._log._writer.poison(errno.EIO)        # It is recovered before it has an entry.
+        first._backend.writable().writer.poison(errno.EIO)        # It is recovered before it has an entry.
         assert second.append(b"x").wait().last == (4, 41)
 
 

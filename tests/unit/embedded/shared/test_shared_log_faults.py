@@ -152,7 +152,7 @@ def test_a_failed_sync_fails_the_appends_of_all_processes_that_wait_for_it(opene
 def test_a_possible_loss_of_acknowledged_entries_is_raised_once_in_each_process(opened, durability):
     logs = [opened(durability=durability) for _ in range(2)]
     logs[0].append(b"1").wait()
-    logs[0]._log._writer.poison(errno.EIO)
+    logs[0]._backend.writable().writer.poison(errno.EIO)
     for log in logs:
         log.append(b"more").wait()
         with contextlib.nullcontext() if durability == "fsync" else pytest.raises(LogPoisoned, match="may be lost"):
@@ -174,7 +174,7 @@ def test_an_append_that_no_caller_waits_for_is_reported_by_flush(opened):
 def test_appends_fail_while_recovery_does_and_succeed_afterwards(opened, caplog):
     log = opened()
     log.append(b"1").wait()
-    log._log._writer.poison(errno.EIO)
+    log._backend.writable().writer.poison(errno.EIO)
     log.disk.fail("write", 1, errno.ENOSPC, onwards=True)
     for _ in range(2):
         with pytest.raises(NoSpace):
@@ -311,7 +311,7 @@ def test_an_append_names_the_cause_of_a_failed_recovery(opened, monkeypatch):
     log = opened()
     log.append(b"x").wait()
     monkeypatch.setattr(files, "recover", recover)
-    log._log._files.page.begin_rewrite()
+    log._backend.writable()._files.page.begin_rewrite()
     with pytest.raises(NoSpace, match="Too many open files"):
         log.append(b"y").wait()
     monkeypatch.undo()

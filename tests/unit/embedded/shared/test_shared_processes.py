@@ -362,7 +362,7 @@ monkey.patch_all()
 import gevent, sys
 from kudu_storage import Log
 first, second = [Log.open(sys.argv[1], create=True, shared=True) for _ in range(2)]
-with first._log._files.recovered():
+with first._backend.writable()._files.recovered():
     writers = [gevent.spawn(lambda: second.append(b"x").wait().last.index) for _ in range(3)]
     with gevent.Timeout(0.05, False):
         second.append(b"x").wait()

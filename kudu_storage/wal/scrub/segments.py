@@ -6,29 +6,38 @@ import os
 from collections import deque
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from kudu_storage.errors import ForeignFile
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.scrub.items import Item
-from kudu_storage.scrub.reader import DiskReader
 from kudu_storage.wal.log_inspection import has_lost_end
+from kudu_storage.wal.log_reader import LogReading
 from kudu_storage.wal.reader import SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import error_class
+from kudu_storage.wal.scrub.items import Item
+from kudu_storage.wal.scrub.reader import DiskReader
+from kudu_storage.wal.scrub_options import RunningScrub
 from kudu_storage.wal.segment_check import SegmentCheck
 
-if TYPE_CHECKING:
-    from kudu_storage.wal.log import Log
+
+class ScrubbedLog(Protocol):
+    """What a scrub needs of a writable backend (log/backend.py)."""
+
+    path: str
+    reading: LogReading
+    scrub: RunningScrub | None
+
+    def closed_sequences(self) -> tuple[range, int]: ...
 
 
-def segment_items(log: Log) -> Iterator[Item]:
+def segment_items(log: ScrubbedLog) -> Iterator[Item]:
     def version(sequence: int) -> int | None:
-        sequences, truncation_count = log._closed_sequences()
+        sequences, truncation_count = log.closed_sequences()
         return truncation_count if sequence in sequences else None
 
-    for sequence in log._closed_sequences()[0]:
+    for sequence in log.closed_sequences()[0]:
         file = SegmentFile(os.path.join(log.path, segment_name(sequence)), sequence)
-        yield Item(f"segment {sequence:020d}", partial(_verify, file, log._reading._tablet_id),
+        yield Item(f"segment {sequence:020d}", partial(_verify, file, log.reading._tablet_id),
                    partial(version, sequence))
 
 

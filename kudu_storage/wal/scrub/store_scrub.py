@@ -15,7 +15,7 @@ import os
 import time
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.step_lock import Gate
@@ -23,14 +23,11 @@ from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread
 from kudu_storage.errors import KuduStorageError, LogClosed, OutOfMemory
 from kudu_storage.protos import pb, unknown_fields
-from kudu_storage.scrub.items import Item, Listing, problem_of
-from kudu_storage.scrub.progress import FILE, Progress, read_progress, write_progress
-from kudu_storage.scrub.reader import DiskReader
-from kudu_storage.scrub.segments import segment_items
+from kudu_storage.wal.scrub.items import Item, Listing, problem_of
+from kudu_storage.wal.scrub.progress import FILE, Progress, read_progress, write_progress
+from kudu_storage.wal.scrub.reader import DiskReader
+from kudu_storage.wal.scrub.segments import ScrubbedLog, segment_items
 from kudu_storage.wal.scrub_options import ScrubOptions
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.log import Log
 
 _log = get_logger(__name__)
 PROBLEMS_MAX: Final = 100       # that one store lists
@@ -41,7 +38,7 @@ _OVERDUE_S_MIN: Final = 3600.0
 _WAIT_S_MIN: Final = 0.001
 
 
-def start_scrub(log: Log, options: ScrubOptions, listing: Listing = tuple,
+def start_scrub(log: ScrubbedLog, options: ScrubOptions, listing: Listing = tuple,
                 on_problem: Callable[[KuduStorageError], object] | None = None,
                 scrubber: Scrubber | None = None, advise: Callable[[KuduStorageError], None] | None = None) -> None:
     """Scrub a store until its log is closed. Does blocking I/O, and raises OutOfMemory if no thread can be started.
@@ -56,24 +53,24 @@ def start_scrub(log: Log, options: ScrubOptions, listing: Listing = tuple,
     for message in (pb.LogSegmentHeaderPB(), pb.LogSegmentFooterPB(), pb.BlockRecordPB()):
         unknown_fields(message)
     thread = scrubber or Scrubber(options.bytes_per_s, ends_when_empty=True)
-    log._scrub = scrub = StoreScrub(log, options, listing, on_problem, thread.wake, advise)
+    log.scrub = scrub = StoreScrub(log, options, listing, on_problem, thread.wake, advise)
     thread.add(scrub)
     if scrubber is None:
         try:
             thread.start()
         except OutOfMemory:
-            log._scrub = None
+            log.scrub = None
             raise
 
 
 class StoreScrub:
     """Only its thread changes it, apart from close(). `stats()` and `close()` take no lock and do no I/O."""
 
-    def __init__(self, log: Log, options: ScrubOptions, listing: Listing,
+    def __init__(self, log: ScrubbedLog, options: ScrubOptions, listing: Listing,
                  on_problem: Callable[[KuduStorageError], object] | None, wake: Callable[[], None],
                  advise: Callable[[KuduStorageError], None] | None) -> None:
         self.options, self._advise = options, advise
-        self._log: Log = weakref.proxy(log)
+        self._log: ScrubbedLog = weakref.proxy(log)
         self._log_reference = weakref.ref(log)
         self._listing, self._on_problem, self._wake = listing, on_problem, wake
         self._directory, self._path = log.path, os.path.join(log.path, FILE)

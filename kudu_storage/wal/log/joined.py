@@ -1,16 +1,15 @@
-"""A shared log within one process: a Log whose writer, anchors and consumers take the other processes into account."""
+"""One process's part of a shared log: its writer, anchors and consumers take the other processes into account."""
 from __future__ import annotations
 
 import contextlib
 import dataclasses
 import errno
 import functools
-import importlib
 import math
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, cast
+from typing import Any
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.entries import Entry
@@ -22,23 +21,19 @@ from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import is_background_thread, start_thread
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.time_limits import GIVE_UP_POLL_S, is_given_up, limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory, WaitTimeout
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.process_state import SILENT_S
-from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.archive_port import Archive
 from kudu_storage.wal.asyncio_support import within
-from kudu_storage.wal.consumer_positions import ConsumerPositions
-from kudu_storage.wal.log import Log, checked_term, log_loss, no_space_to_truncate, omitted_archive
+from kudu_storage.wal.log.backend import WritableBackend, log_loss, no_space_to_truncate, omitted_archive
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
 from kudu_storage.wal.log_recovery import Recovered
 from kudu_storage.wal.options import FSYNC
 from kudu_storage.wal.retention import GcResult
-from kudu_storage.wal.segment_header import schema_fields
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.shared.anchors import SharedAnchorRecord, SharedAnchors
 from kudu_storage.wal.shared.append_thread import AppendThread
@@ -48,43 +43,38 @@ from kudu_storage.wal.shared.locks import holder_of
 from kudu_storage.wal.shared.reading import SharedFollower, SharedReading
 from kudu_storage.wal.tail_reader import LogFollower
 
-_log = get_logger(__name__)
+_log = get_logger("kudu_storage.wal.shared.joined_log")       # Programs configure it by its released name.
 
 
-class JoinedLog(Log):
+class JoinedBackend(WritableBackend):
     """It belongs to the process that joined. Raises as Log.open()."""
 
     anchors: SharedAnchors
-    _writer: SharedWriter
-    _reading: SharedReading
+    writer: SharedWriter
+    reading: SharedReading
 
     def __init__(self, opening: Opening) -> None:
         self._files = files = SharedFiles(opening)
-        self._page, self._directory, self._disk = files.page, files.directory, files.disk
-        self._path, self._pid, self._options = files.path, os.getpid(), opening.options
-        self._archive = None
+        self._page = files.page
         self._reported_failures = files.page.failures[0]
         with contextlib.ExitStack() as undo:
             undo.callback(files.close)
             files.give_options()
-            self._writer = writer = _new_writer(files, opening)
+            writer = _new_writer(files, opening)
             undo.callback(writer.close, seal=False)
-            self._mutex = files.locks.mutex(Lock.RETENTION)
-            self._reading = SharedReading(files, writer, self._mutex)
-            self._recovered = files.first_recovery or Recovered((), MINIMUM_OPID, None, 0, 0)
-            self.anchors = SharedAnchors(files, self._reading.first_index)
-            self._consumers = cast(ConsumerPositions, files.positions)
-            if files.settings.archive is not None:
-                module = importlib.import_module("kudu_storage.wal.shared.archive")
-                self._archive = module.SharedLogArchive(files, opening.options, writer)
-            else:
-                self._archive = omitted_archive(files.directory)
-            append_thread = AppendThread(files, writer, self._reading, self.anchors, opening.options.interval_s)
+            mutex = files.locks.mutex(Lock.RETENTION)
+            reading = SharedReading(files, writer, mutex)
+            recovered = files.first_recovery or Recovered((), MINIMUM_OPID, None, 0, 0)
+            anchors = SharedAnchors(files, reading.first_index)
+            archive = _archive_of(files, opening, writer)
+            super().__init__(files.directory, opening.options, recovered, reading, mutex, anchors, archive,
+                             files.positions)
+            append_thread = AppendThread(files, writer, self.reading, self.anchors, opening.options.interval_s)
             try:
                 append_thread.start()
             except RuntimeError as error:
-                raise OutOfMemory(f"cannot start the thread of a shared log: {error}", path=self._path) from error
-            self._leave = functools.partial(_leave, self._pid, files, append_thread, self._reading, self._archive)
+                raise OutOfMemory(f"cannot start the thread of a shared log: {error}", path=self.path) from error
+            self._leave = functools.partial(_leave, self.pid, files, append_thread, self.reading, self.archive)
             self._finalizer = Finalizer(self, _leave_quietly, writer, self._leave)
             undo.pop_all()
         self._start_serving()
@@ -92,7 +82,7 @@ class JoinedLog(Log):
     def close(self, *, timeout: Duration | None = None) -> None:
         self._close(seconds_of(timeout), is_patient=True)
 
-    def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
+    def close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
         try:
             self._close(seconds_of(timeout), is_patient=False)
         except WaitTimeout as error:
@@ -101,19 +91,19 @@ class JoinedLog(Log):
             _log.warning("%s", error)
 
     def _close(self, timeout_s: float | None, *, is_patient: bool) -> None:
-        if self._closed:
+        if self.is_closed:
             return
-        if os.getpid() == self._pid:
-            _wait_for_queue(self._writer, timeout_s, is_patient=is_patient)
+        if os.getpid() == self.pid:
+            _wait_for_queue(self.writer, timeout_s, is_patient=is_patient)
         with uninterrupted, limited(timeout_s):
-            if self._closed:
+            if self.is_closed:
                 return
-            self._closed = True
+            self.is_closed = True
             self._stop_threads()
             if not self._finalizer.is_pending:      # The process's exit has closed the log already.
                 return
             self._finalizer.detach()
-            if self._anchor_record is not None and os.getpid() == self._pid and self._directory.is_own:
+            if self._anchor_record is not None and os.getpid() == self.pid and self.directory.is_own:
                 self._anchor_record.close()
             self._leave()
         self._raise_if_lost()
@@ -121,58 +111,56 @@ class JoinedLog(Log):
     # -- appending -----------------------------------------------------------------------------------------------------
     def flush(self, timeout: Duration | None = None) -> None:
         """It also waits for what other processes have written, so that `last` can be read afterwards."""
-        if self._options.durability == FSYNC:
-            self._writer.request_sync()
-        self._writer.flush(timeout)
+        if self.options.durability == FSYNC:
+            self.writer.request_sync()
+        self.writer.flush(timeout)
         self._raise_if_lost()
 
-    def _flush_at_exit(self) -> None:
-        if self._writer.is_held_up and _is_unwanted(self._writer):
-            _wait_for_queue(self._writer, None, is_patient=False, refuses_more=False)
-        self.flush(0 if self._writer.is_held_up and _is_unwanted(self._writer) else None)
+    def flush_at_exit(self) -> None:
+        if self.writer.is_held_up and _is_unwanted(self.writer):
+            _wait_for_queue(self.writer, None, is_patient=False, refuses_more=False)
+        self.flush(0 if self.writer.is_held_up and _is_unwanted(self.writer) else None)
 
     def sync(self) -> None:
-        self._require_open()
-        self._reading.consistently(super().sync)
+        self.require_open()
+        self.reading.consistently(super().sync)
         self._raise_if_lost()
 
     def _raise_if_lost(self) -> None:
-        self._writer.raise_if_lost()
+        self.writer.raise_if_lost()
         (count, number), reported = self._page.failures, self._reported_failures
         self._reported_failures = count
-        if count > reported and self._options.durability != FSYNC and os.getpid() == self._pid:
+        if count > reported and self.options.durability != FSYNC and os.getpid() == self.pid:
             raise LogPoisoned(f"a sync of the shared log failed, so acknowledged entries may be lost: "
-                              f"{os.strerror(number)}", path=self._path,
+                              f"{os.strerror(number)}", path=self.path,
                               advice="check what the log has; a shared log recovers by itself")
 
-    def set_schema(self, schema: Schema, version: int) -> None:
-        self._require_open()
-        self._files.set_schema(schema_fields(schema, version))
+    def set_schema(self, schema: bytes) -> None:
+        self.require_open()
+        self._files.set_schema(schema)
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def term(self) -> int:
         return self._page.tail["term"]
 
-    @term.setter
-    def term(self, value: int) -> None:
-        value = checked_term(value)
-        self._require_open()
-        self._writer.wait_for_queue()
+    def set_term(self, term: int) -> None:
+        self.require_open()
+        self.writer.wait_for_queue()
         with self._files.locks.holding(Lock.TAIL):
-            if value < (tail := self._page.tail)["term"]:
-                raise InvalidArgument(f"term {value} is below the log's term {tail['term']}")
-            self._page.publish({**tail, "term": value})
+            if term < (tail := self._page.tail)["term"]:
+                raise InvalidArgument(f"term {term} is below the log's term {tail['term']}")
+            self._page.publish({**tail, "term": term})
 
     @property
     def last(self) -> OpId:
-        self._require_open()
-        self._writer.wait_for_last()
+        self.require_open()
+        self.writer.wait_for_last()
         return self._last_written()
 
     async def alast(self, *, timeout: Duration | None = None) -> OpId:
-        self._require_open()
-        await within(seconds_of(timeout), self._writer.token_of_queue, "the log's queued entries")
+        self.require_open()
+        await within(seconds_of(timeout), self.writer.token_of_queue, "the log's queued entries")
         return self._last_written()
 
     def _last_written(self) -> OpId:
@@ -181,86 +169,91 @@ class JoinedLog(Log):
 
     @property
     def may_have_lost_tail(self) -> bool:
-        return self._options.durability != FSYNC and not self._files.settings.was_closed
+        return self.options.durability != FSYNC and not self._files.settings.was_closed
 
     def stats(self) -> dict[str, Any]:
-        self._require_open()
-        fd = self._directory.lock.fd
+        self.require_open()
+        fd = self.directory.lock.fd
         writing = holder_of(fd, Lock.TAIL) if is_locked(fd, Lock.TAIL) else None
         return {**super().stats(), "last": str(self._last_written()), "cut_bytes": self._files.settings.cut_bytes,
                 "sharing": {"processes": self._files.participants.pids(self._page), "writing": writing or None}}
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def get(self, index: int) -> Entry:
-        self._require_open()
-        return self._reading.consistently(functools.partial(super().get, index))
+        def find() -> Entry:
+            try:
+                entry = self.reading.find(index)
+            except OverflowError:
+                entry = None
+            return WritableBackend.get(self, index) if entry is None else entry
 
-    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
+        self.require_open()
+        return self.reading.consistently(find)
+
+    def tail(self, from_index: int | None, timeout: Duration | None) -> LogFollower:
         return SharedFollower(self, from_index, timeout)
 
-    def _view(self) -> tuple[dict[str, Any], SegmentList]:
-        self._require_own()
-        return self._reading.consistently(super()._view)
+    def view(self) -> tuple[dict[str, Any], SegmentList]:
+        self.require_own()
+        return self.reading.consistently(super().view)
 
-    def _closed_sequences(self) -> tuple[range, int]:
-        self._require_open()
-        return self._reading.consistently(super()._closed_sequences)
+    def closed_sequences(self) -> tuple[range, int]:
+        self.require_open()
+        return self.reading.consistently(super().closed_sequences)
 
     @property
     def _closed_segments(self) -> ClosedSegments:       # type: ignore[override]
-        return self._reading.closed_segments
+        return self.reading.closed_segments
 
     # -- consumers -----------------------------------------------------------------------------------------------------
-    def _consumer_position(self, name: str, from_index: int | None) -> int:
+    def consumer_position(self, name: str, from_index: int | None) -> int:
         def first_position() -> int:
             self.anchors.restore_floor()
-            return self._start(from_index, self._writer.written_index)
+            return self.start_index(from_index, self.writer.written_index)
 
-        self._require_open()
-        self._require_directory()
-        return self._consumers.position(name, first_position)
+        self.require_open()
+        self.require_directory()
+        return self.positions.position(name, first_position)
 
     @contextlib.contextmanager
-    def _idle_consumer(self, name: str) -> Iterator[None]:
-        self._require_open()
-        with self._files.locks.holding(Lock.RETENTION), super()._idle_consumer(name):
+    def idle_consumer(self, name: str) -> Iterator[None]:
+        self.require_open()
+        with self._files.locks.holding(Lock.RETENTION), super().idle_consumer(name):
             self.anchors.restore_floor()
             yield
 
-    def _require_entry(self, index: int, timestamp: int) -> int:
-        self._require_open()
-        return self._reading.consistently(functools.partial(super()._require_entry, index, timestamp))
+    def require_entry(self, index: int, timestamp: int) -> int:
+        self.require_open()
+        return self.reading.consistently(functools.partial(super().require_entry, index, timestamp))
 
     # -- keeping and collecting ----------------------------------------------------------------------------------------
-    @property
-    def _collector(self) -> Collector:      # type: ignore[override]
-        return _Collector(self.anchors, self._files.retention, self._reading, self._disk,
-                          None if self._archive is None else self._archive.facts, self._files)
+    def _collector(self) -> Collector:
+        return _Collector(self.anchors, self._files.retention, self.reading, self.directory.disk,
+                          None if self.archive is None else self.archive.facts, self._files)
 
-    def gc(self) -> GcResult:
+    def gc(self, first_kept_sequence: int | None = None) -> GcResult:
         """It takes the lock only if there is something to remove, since every process may run it every second."""
-        self._require_open()
+        self.require_open()
         self._files.give_options()
-        self._require_directory()
-        collector, (state, segments) = self._collector, self._view()
+        self.require_directory()
+        collector, (state, segments) = self._collector(), self.view()
         if (plan := collector.plan(segments, self._end_index(state, segments))).remove or collector.leftovers(segments):
             with self._files.locks.holding(Lock.RETENTION):
-                return super().gc()
-        if self._archive is not None:
-            self._archive.hurry()
+                return super().gc(first_kept_sequence)
+        if self.archive is not None:
+            self.archive.hurry()
         collector.free_slots(plan, self._closed_segments)
         return GcResult(0, 0, plan.blocked_by, plan.keep)
 
-    def _record_anchors(self) -> None:
+    def record_anchors(self) -> None:
         self._anchor_record = SharedAnchorRecord(self._files)
 
     def truncate_after(self, index: int) -> None:
-        index = whole_number(index, "the index of an entry")
-        self._require_open()
+        self.require_open()
         self.flush()
         with self._files.recovered(Lock.POSITIONS):
-            self._require_open()
-            self._require_directory()
+            self.require_open()
+            self.require_directory()
             if self._needs_truncation(index, self._page.tail["last_index"]):
                 with self._atomic_step():
                     self._cut(index)
@@ -270,11 +263,11 @@ class JoinedLog(Log):
             self._files.truncate_after(index)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
-                raise no_space_to_truncate(self._path, self._page.tail["last_index"]) from error
+                raise no_space_to_truncate(self.path, self._page.tail["last_index"]) from error
             if is_shortage(error):      # The next call recovers the log.
                 raise
-            self._writer.poison(error.errno or errno.EIO)
-            raise self._writer.poisoned() from error
+            self.writer.poison(error.errno or errno.EIO)
+            raise self.writer.poisoned() from error
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -298,6 +291,14 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
         disk=files.disk, key=None if directory.key is None else directory.key.server_key)
     writer.share(files.page, files.writer_fd, Cell.PARTICIPANT_COUNT, files.participants.number)
     return writer
+
+
+def _archive_of(files: SharedFiles, opening: Opening, writer: SharedWriter) -> Archive | None:
+    if files.settings.archive is None:
+        return omitted_archive(files.directory)
+    from kudu_storage.wal.shared.archive import SharedLogArchive
+
+    return SharedLogArchive(files, opening.options, writer)
 
 
 def _is_unwanted(writer: SharedWriter) -> bool:

@@ -1,4 +1,4 @@
-"""A read-only log: a fixed view of files that another process may be writing, or that no process can write.
+"""The backend of a read-only log: a fixed view of files that another process may be writing, or that none can.
 
 N1  Nothing is created, locked or changed.
 N2  A view ends at the last entry that was intact when it was taken. The writer may not have acknowledged it yet.
@@ -18,7 +18,7 @@ from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.sizes import parse_bytes, whole_number
+from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     Collected,
@@ -33,11 +33,11 @@ from kudu_storage.errors import (
 )
 from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
+from kudu_storage.wal.log.backend import FileBackend, Front
 from kudu_storage.wal.log_inspection import Found, surveyed
 from kudu_storage.wal.log_reader import LogReading, Source
 from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.missing_log import is_log, no_log
-from kudu_storage.wal.readable_log import ReadableLog
 from kudu_storage.wal.reader import Segment, list_segments
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.segment_list import SegmentList
@@ -45,6 +45,8 @@ from kudu_storage.wal.segment_list import SegmentList
 # A writer that collects, rolls or truncates while the view is taken makes it be taken again.
 _TRIES: Final = 20
 _MARK_BYTES: Final = 64
+_ALTERNATIVES: Final = {"read_batches()": "read()", "prepare_batches()": "read()",
+                        "tail()": "read(), then refresh() and read() again from the next index"}
 
 
 class _NoWriter:
@@ -163,69 +165,68 @@ def _take(directory: str, tablet_id: bytes | None) -> _View:
             raise failed from error
 
 
-class LogView(ReadableLog):
-    """A log as it was when it was last opened or refreshed. It is thread-safe."""
+class ReadOnlyBackend(FileBackend):
+    """A log as it was when it was last opened or refreshed."""
 
     def __init__(self, directory: str, tablet_id: bytes | None) -> None:
         if os.path.exists(directory) and not os.path.isdir(directory):
             raise InvalidArgument("the path is a file, but a log is a directory", path=directory)
         if not os.path.isdir(directory) or not is_log(directory):
             raise no_log(directory)
-        self._path = directory
-        self._pid = os.getpid()
+        super().__init__(directory)
         self._tablet_id = tablet_id
-        self._closed = False
-        self.anchors = AnchorRegistry()         # of nothing: a view keeps no segment
         self._now = _take(directory, tablet_id)
+
+    def attach(self, log: Front) -> None:
+        log.anchors = AnchorRegistry()          # A view keeps no segment.
+
+    def describe(self) -> str:
+        state = "closed" if self.is_closed else f"{self.first_index}..{self.last.index}"
+        return f"{state}, read only"
+
+    def refusal(self, what: str) -> KuduStorageError:
+        if self.is_closed:
+            return LogClosed("the log is closed", path=self.path)
+        return ReadOnly(f"{what}: the log was opened with read_only=True", path=self.path,
+                        advice=_ALTERNATIVES.get(what, "open it without read_only=True"))
 
     def refresh(self) -> None:
         """Update the view to include later appends. Existing iterators keep their old view.
 
         Raises NotFound, CorruptionError or DiskError, in which case the view is unchanged.
         """
-        self._require_open()
-        self._now = _take(self._path, self._tablet_id)
+        self.require_open()
+        self._now = _take(self.path, self._tablet_id)
 
     def close(self, *, timeout: Duration | None = None) -> None:
         seconds(timeout)
-        self._closed = True
+        self.is_closed = True
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def _range(self, from_index: int | None, max_bytes: int | str | None) -> tuple[Source, int, int, int | None]:
-        self._require_open()
+    def entry_range(self, from_index: int | None, max_bytes: int | str | None) -> tuple[Source, int, int, int | None]:
+        self.require_open()
         now = self._now
-        start = self._start(from_index, now.last.index)
+        start = self._checked_start(from_index, self.first_index, now.last.index)
         return now.source(now.look), start, now.last.index, None if max_bytes is None else parse_bytes(max_bytes)
 
     def get(self, index: int) -> Entry:
-        index = whole_number(index, "the index of an entry")
-        self._require_open()
+        self.require_open()
         now = self._now
         if index > now.last.index:
-            raise NotYetWritten(f"index {index} is past the log's last index, {now.last.index}", path=self._path,
+            raise NotYetWritten(f"index {index} is past the log's last index, {now.last.index}", path=self.path,
                                 advice="refresh()")
         if index < 1:
             raise InvalidArgument(f"{index} is not a valid entry index")
-        start = self._start(index, now.last.index)
+        start = self._checked_start(index, self.first_index, now.last.index)
         entries: Iterator[Entry] = EntryIterator(now.source(now.look), start, index)
         for entry in entries:
             return entry
         raise now.gone(index, now.look)
 
-    def read_batches(self, first: int, last: int, max_bytes: int) -> Any:
-        raise self._refusal("read_batches()", "read()")
-
-    def prepare_batches(self, first: int, last: int, max_bytes: int, maker: Any) -> Any:
-        raise self._refusal("prepare_batches()", "read()")
-
-    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> Any:
-        raise self._refusal("tail()", "read(), then refresh() and read() again from the next index")
-
-    def _view(self) -> tuple[dict[str, Any], SegmentList]:
-        self._require_own()
+    def view(self) -> tuple[dict[str, Any], SegmentList]:
+        self.require_own()
         return self._now.look()
 
-    # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def last(self) -> OpId:
         """The OpId of the view's last entry, or 0.0 for an empty log."""
@@ -233,7 +234,7 @@ class LogView(ReadableLog):
 
     def consumers(self) -> dict[str, ConsumerLag]:
         """Return the current position of each consumer, and its lag behind the view's end."""
-        return lags_of(consumer_files(self._path), self.first_index, self.last.index)
+        return lags_of(consumer_files(self.path), self.first_index, self.last.index)
 
     @property
     def durable(self) -> OpId:
@@ -244,22 +245,8 @@ class LogView(ReadableLog):
     def term(self) -> int:
         return self._now.last.term
 
-    @term.setter
-    def term(self, value: int) -> None:
-        raise self._refusal("setting the term")
-
     def stats(self) -> dict[str, Any]:
-        state, segments = self._view()
-        return {"path": self._path, "last": str(self.last), "first_index": self.first_index, "segments": len(segments),
+        state, segments = self.view()
+        return {"path": self.path, "last": str(self.last), "first_index": self.first_index, "segments": len(segments),
                 "closed_bytes": sum(f.bytes for f in segments if not f.is_open), **state,
                 "consumers": {name: lag._asdict() for name, lag in self.consumers().items()}}
-
-    def __repr__(self) -> str:
-        state = "closed" if self._closed else f"{self.first_index}..{self.last.index}"
-        return f"<Log {self._path!r} {state}, read only>"
-
-    # -- what it does not do -------------------------------------------------------------------------------------------
-    def _refusal(self, what: str, advice: str = "open it without read_only=True") -> KuduStorageError:
-        if self._closed:
-            return LogClosed("the log is closed", path=self._path)
-        return ReadOnly(f"{what}: the log was opened with read_only=True", path=self._path, advice=advice)

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeAlias
 
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogClosed, NotFound
-from kudu_storage.scrub.reader import DiskReader
+from kudu_storage.wal.scrub.reader import DiskReader
 
 
 class Item(NamedTuple):

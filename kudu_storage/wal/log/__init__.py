@@ -1,0 +1,722 @@
+"""`kudu_storage.Log`, the write-ahead log: append, read, anchor, truncate and log GC. Only its archive opens sockets.
+
+`Log` checks the arguments, and its backend does the work: backend.py has the interface, and local.py, shared.py and
+read_only.py implement it. The hot paths are native (core.pyx writes, segment.pyx reads). A Log is thread-safe. Nothing
+is acknowledged before it is as durable as `durability` requires.
+
+This package imports what a first append does not need where that is used, because every program pays for the import.
+"""
+from __future__ import annotations
+
+import os
+import secrets
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.payload import payload_list
+from kudu_storage._native.base.step_lock import may_yield
+from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
+from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
+from kudu_storage.background.blocking import close_in_thread, withdrawable
+from kudu_storage.background.openings import open_in_thread, wait_for_cancelled_openings
+from kudu_storage.common.backup_results import BackupResult, Progress
+from kudu_storage.common.limits import MIB
+from kudu_storage.common.listing import unlisted
+from kudu_storage.common.opid import OpId
+from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.times import Duration
+from kudu_storage.errors import (
+    BadFormat,
+    InvalidArgument,
+    LogClosed,
+    WrongType,
+)
+from kudu_storage.fs.files.key_providers import provider_of
+from kudu_storage.schema.schema import Schema
+from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.blocking_waits import with_room
+from kudu_storage.wal.consumer import Consumer
+from kudu_storage.wal.consumer_positions import ConsumerLag
+from kudu_storage.wal.log.backend import LogBackend
+from kudu_storage.wal.log.local import LocalBackend
+from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
+from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
+from kudu_storage.wal.log_index import remove_encrypted
+from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
+from kudu_storage.wal.log_recovery import INDEX_MAX, begun_behind, recover
+from kudu_storage.wal.options import (
+    ARCHIVE_TIMEOUT,
+    check_archive,
+    check_log_options,
+    check_scrub,
+    check_shared,
+    check_types,
+)
+from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
+from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
+from kudu_storage.wal.segment_writers import SegmentWriter
+from kudu_storage.wal.tail_reader import LogFollower
+
+if TYPE_CHECKING:
+    from datetime import timedelta
+
+    from kudu_storage.wal.log.shared import SharedBackend
+    from kudu_storage.wal.shared.files import Opening
+
+__all__ = ["Log", "check_log_options"]
+
+_TABLET_ID_CHARACTERS_MAX: Final = 256
+
+
+@unlisted("anchors")
+class Log(LogAppender):
+    """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`.
+
+    Unless it is shared, it belongs to the process that opened it: in a forked child, its methods raise LogClosed.
+    """
+
+    anchors: AnchorRegistry
+
+    def __init__(self, backend: LogBackend) -> None:
+        self._backend, self._path = backend, backend.path
+        # Only a local backend sets this and `_writer`, with which the most frequent calls go straight to native code.
+        self._find: Callable[[int], Entry | None] = lambda index: None
+        backend.attach(self)
+
+    # -- opening and closing -------------------------------------------------------------------------------------------
+    @classmethod
+    def open(cls, path: str | os.PathLike[str], *, create: bool = False, durability: str = "fsync",
+             segment_size: int | str = 8 * MIB, compression: str = "lz4", queue_size: int | str = 4 * MIB,
+             cache_size: int | str = 16 * MIB, retention: RetentionPolicy | None = None, tablet_id: str | None = None,
+             schema: Schema | None = None, schema_version: int = 0, begin: OpId | None = None,
+             disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
+             when_full: str = "raise", shared: bool = False, key: bytes | None = None,
+             archive: str | os.PathLike[str] | None = None,
+             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: Duration | None = None,
+             scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None) -> Log:
+        """Open a log for appending and reading.
+
+        Args:
+            path: The log's directory.
+            create: Create the directory and the log if they do not exist.
+            durability: "fsync" acknowledges after a sync, and "os" once the kernel has the data. "interval:50ms" is
+                like "os", with a sync at that interval.
+            segment_size: Bytes, or a string such as "16KiB"; from 16 KiB to 1 GiB.
+            compression: The codec of new segments: "lz4", "snappy", "zlib" or "none".
+            queue_size: The limit on appended but unwritten data. See `when_full`.
+            cache_size: The limit on recent entries kept in memory.
+            retention: The policy for what `gc()` keeps.
+            tablet_id: 32 hexadecimal digits. The log of another tablet is rejected. Defaults to the existing log's id,
+                or a new one.
+            schema, schema_version: The tablet's schema, with column ids, for the headers of new segments. Defaults to
+                that of the last segment; a new log gets one that suits opaque entries.
+            begin: The OpId after which an empty log begins, such as that of a snapshot. It is not persisted until there
+                is an entry. Defaults to 0.0.
+            disk: The `kudu_storage.fs.Disk` that all writes go through. Defaults to a new one.
+            read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
+                so another process may write the log meanwhile. Of the other options, only `tablet_id` and `key`
+                apply.
+            auto_gc: Run `gc()` once a second, in a thread, and when opening if brief openings have left many segments.
+            when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
+            shared: Let up to 4,096 processes of this machine open the log at once, also across a fork. All of them
+                must pass it, and the same `durability`.
+            key: 32 secret bytes with which a new log is encrypted. It then needs them each time.
+            archive: A directory, or an s3://, gs:// or hdfs:// URL, to which each closed segment is copied before log
+                GC may remove it. An opening that omits it later warns, and keeps what is not archived. See
+                `reset_archive()`.
+            archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
+                too: seconds, or an age such as "5min". None means no bound.
+            timeout: With `shared`, the seconds to wait for another process, at least two; None means no limit.
+            scrub: Verify all closed segments on the disk this often, in a thread: seconds, an age such as "7d", or True
+                for a week. `stats()["scrub"]` has the results.
+            scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
+
+        Raises:
+            NotFound: There is no log at `path`, and `create` is false.
+            MissingKey, WrongKey: The log is encrypted, and `key` is not its key.
+            LogLocked: The log is already open for writing, and not both openings are shared.
+            CorruptionError: The log is corrupt before its last intact entry.
+            InvalidArgument: An option is invalid, or the log belongs to another tablet.
+            DiskError: The log's files cannot be read or written.
+            WaitTimeout: The timeout has expired.
+        """
+        place = directory_path(path)
+        wait_for_cancelled_openings(place)
+        check_types(read_only=(read_only, bool))
+        check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
+        provider = provider_of(key)
+        if read_only:
+            if create or begin is not None:
+                raise InvalidArgument("cannot create a log with read_only=True", path=place,
+                                      advice="open an existing log, or leave out read_only=True")
+            if auto_gc:
+                raise InvalidArgument("a log with read_only=True cannot run log GC", path=place)
+            check_archive(archive, archive_timeout, read_only=True)
+        options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
+                                    queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
+                                    when_full=when_full, archive=archive, archive_timeout=archive_timeout,
+                                    scrub=check_scrub(scrub, scrub_rate, read_only=read_only))
+        if read_only:
+            from kudu_storage.wal.log.read_only import ReadOnlyBackend
+
+            check_types(tablet_id=(tablet_id, str))
+            unlock_log(place, provider)
+            return ReadOnlyLog(ReadOnlyBackend(place, None if tablet_id is None else tablet_id.encode()))
+        check_types(tablet_id=(tablet_id, str), schema=(schema, Schema), disk=(disk, Disk))
+        if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
+                                          and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
+            raise InvalidArgument("tablet_id is not a valid tablet id", advice="32 hex digits")
+        given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
+        disk = Disk() if disk is None else disk
+        ensure_directory(place, create, disk)
+        if shared:
+            from kudu_storage.wal.shared.files import Opening
+
+            opening = Opening(os.path.realpath(place), options, create, tablet_id,
+                              None if schema is None else given_schema, schema_version, begin, key)
+            return SharedLog(place, opening, seconds_of(timeout))
+        directory: LogDirectory | None = None
+        try:
+            with uninterrupted:
+                directory = LogDirectory(place, create, disk)
+            directory.key = key_of_locked_log(place, provider, disk)
+            recovered = recover(place, disk, tablet_id=tablet_id.encode() if tablet_id else None)
+            if directory.key is not None:
+                remove_encrypted(place, disk)
+            recovered = begun_behind(begin, place, recovered)
+            header = SegmentHeader(
+                recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
+                recovered.schema if schema is None and recovered.schema is not None else given_schema,
+                SegmentWriter.after(recovered.sequence, recovered.writer))
+            return cls(LocalBackend(directory, options, header, recovered))
+        except BaseException:
+            if directory is not None:
+                directory.close()
+            raise
+
+    @classmethod
+    async def aopen(cls, path: str | os.PathLike[str], **options: Any) -> Log:
+        """Like `open()`, with the same options, but without blocking the event loop. Cancelling closes the log."""
+        return await open_in_thread(path, lambda: cls.open(path, **options))
+
+    def refresh(self) -> None:
+        """Update a log opened with `read_only=True` to see later appends. A writable log always sees them."""
+        self._backend.refresh()
+
+    def close(self, *, timeout: Duration | None = None) -> None:
+        """Write and sync the queued entries, write the segment's footer, and unlock the directory. Idempotent.
+
+        It also archives the remaining segments, if the log has an archive. If that fails, or makes no progress for 10
+        seconds, it logs a warning and leaves them to the next open.
+
+        Args:
+            timeout: Seconds to wait for another process that shares the log; None means no limit.
+
+        Raises:
+            WaitTimeout: The log is closed, without the entries that were still queued.
+            LogPoisoned: An earlier write or sync failed, so queued entries may not be in the log.
+            NoSpace, OutOfMemory: As for `flush()`. The log is closed nevertheless.
+        """
+        self._backend.close(timeout=timeout)
+
+    async def aclose(self, *, timeout: float | None = None) -> None:
+        """Like `close()`, but without blocking the event loop. The log is closed even if the call is cancelled.
+
+        It waits only one second for another process after a cancellation, or if that one is stopped and the tasks
+        that awaited the queued entries were all cancelled. The end of an `async with` block does the same.
+        """
+        await close_in_thread(lambda: self._close_for_task(timeout, is_quiet=False))
+
+    def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
+        """With `is_quiet`, dropped entries are only logged, so that they do not mask another exception."""
+        if timeout is None:     # A program's subclass may not have the argument.
+            self.close()
+        else:
+            self.close(timeout=timeout)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
+                 trace: TracebackType | None) -> None:
+        if kind is not None:
+            self._backend.note_exception()
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
+                        trace: TracebackType | None) -> None:
+        if kind is not None:
+            self._backend.note_exception()
+        await close_in_thread(lambda: self._close_for_task(None, is_quiet=kind is not None))
+
+    def __reduce_ex__(self, protocol: Any) -> Any:
+        raise TypeError("a log cannot be copied or pickled, because it owns its directory")
+
+    # -- appending -----------------------------------------------------------------------------------------------------
+    def append_replicate(self, *messages: Any, replace: bool = False) -> Append:
+        """Queue kudu.consensus.ReplicateMsg messages, or their bytes, as one batch. They must have the next indexes.
+
+        Args:
+            replace: Allow the first message to have an index that the log already has. That operation and all later
+                ones are then replaced. Their entries stay in the files, but readers skip them once the replacement is
+                written. If that write fails for lack of space, they remain valid, and the next append would follow
+                them. So wait for the token of a replacement before you append more.
+        """
+        return self._append_typed("append_replicate()", 1, messages, replace)
+
+    def append_commit(self, *messages: Any) -> Append:
+        """Queue kudu.consensus.CommitMsg messages, or their bytes, as one batch. The token has the last operation's id.
+        """
+        if len(messages) == 1 and type(messages[0]) is bytes and self._writer and not self._waits_for_room:
+            return self._writer.append_entries(entry_bytes(2, messages[0]))     # as after each write of a tablet
+        return self._append_typed("append_commit()", 2, messages, False)
+
+    def _append_typed(self, what: str, kind: int, messages: tuple[Any, ...], replace: bool) -> Append:
+        if not self._writer:
+            self._backend.writable(what)
+        # An operation is encoded once: bytes are wrapped as they are, and checked by the writer.
+        return self.append_entries(b"".join(
+            entry_bytes(kind, message if isinstance(message, bytes) else _serialised(message))
+            for message in messages), replace=replace)
+
+    def append_entries(self, batch: bytes, *, replace: bool = False) -> Append:
+        """Queue a serialised LogEntryBatchPB of either REPLICATEs, as `append_replicate()` does, or COMMITs."""
+        writer = self._writer or self._backend.writable("append_entries()").writer
+        if not isinstance(batch, bytes):
+            raise WrongType(f"a serialized batch must be bytes, not {type(batch).__name__}")
+        if self._waits_for_room:
+            return with_room(self._backend.writable(), lambda current: current.append_entries(batch, replace=replace))
+        return writer.append_entries(batch, replace=replace)
+
+    def _append_many_with_room(self, payloads: list[Any], timeout_s: float | None = None) -> Append:
+        return with_room(self._backend.writable("append()"), lambda writer: writer.append_many(payloads), timeout_s)
+
+    def _append_without_writer(self, payloads: list[Any]) -> Append:
+        if self._waits_for_room:
+            return self._append_many_with_room(payloads)
+        return self._backend.writable("append()").writer.append_many(payloads)
+
+    async def aappend(self, payload: Any, *, timeout: Duration | None = None) -> Append:
+        """Append an entry and await its token. If the queue is full, wait for room without blocking the event loop.
+
+        Tasks get room in the order of their arrival. One that is cancelled before that appends nothing.
+
+        Args:
+            timeout: Seconds to wait for room and for the acknowledgement; None means no limit.
+
+        Raises:
+            RequestWithdrawn: The timeout has expired, and nothing was appended. It is a WaitTimeout.
+            WaitTimeout: The entry is queued, and may still be acknowledged.
+        """
+        if timeout is None:     # A program's subclass may not have the argument.
+            return await self.aappend_many([payload])
+        return await self.aappend_many([payload], timeout=timeout)
+
+    async def aappend_many(self, payloads: Iterable[Any], *, timeout: Duration | None = None) -> Append:
+        """Like `aappend()`, for a batch."""
+        from kudu_storage.wal.log_waiters import append_in_line
+
+        backend = self._backend.writable("aappend_many()")
+        return await append_in_line(backend, payload_list(payloads), seconds_of(timeout))
+
+    def flush(self, timeout: Duration | None = None) -> None:
+        """Wait until everything appended so far is acknowledged.
+
+        Raises:
+            NoSpace, OutOfMemory: Some entries are not in the log. Failures before this call count too, unless a token
+                or an earlier `flush()` has already raised them.
+            WaitTimeout, LogPoisoned, LogClosed: The wait timed out, or the log cannot be used.
+        """
+        self._backend.writable("flush()").flush(timeout)
+        self._backend.raise_unreported()
+
+    def sync(self) -> None:
+        """Sync all acknowledged entries to disk, whatever the log's durability mode.
+
+        Raises DiskError, LogClosed, LogPoisoned.
+        """
+        self._backend.writable("sync()").sync()
+        self._backend.raise_unreported()
+
+    @property
+    def writer(self) -> LogWriter:
+        """The log's writer, for callers that control when it writes. `truncate_after()` replaces it."""
+        if not self._writer:
+            raise self._backend.refusal("writer")
+        return self._writer
+
+    def set_schema(self, schema: Schema, version: int) -> None:
+        """Set the schema for the headers of future segments, after the tablet was altered.
+
+        Raises InvalidArgument if the schema does not fit into a header, LogClosed or LogPoisoned.
+        """
+        self._backend.writable("set_schema()").set_schema(schema_fields(schema, version))
+
+    # -- where it stands -----------------------------------------------------------------------------------------------
+    @property
+    def path(self) -> str:
+        """The log's directory."""
+        return self._backend.given_path
+
+    @property
+    def term(self) -> int:
+        """The term of new entries. It can only increase."""
+        return (self._writer or self._backend).term
+
+    @term.setter
+    def term(self, value: int) -> None:
+        backend = self._backend.writable("setting the term")
+        if (value := whole_number(value, "a term")) > INDEX_MAX:
+            raise InvalidArgument(f"term {value} is above the highest term that a log can store")
+        backend.set_term(value)
+
+    @property
+    def first_index(self) -> int:
+        """The index of the first retained entry. In an empty log, it is the next index to be appended."""
+        return self._backend.first_index
+
+    @property
+    def last(self) -> OpId:
+        """The OpId of the last appended entry, or 0.0 for an empty log.
+
+        A shared log first writes this process's queued entries, which have no ids until then. In an event loop, it
+        raises WaitTimeout if that would wait for a stopped process.
+        """
+        return (self._writer or self._backend).last
+
+    async def alast(self, *, timeout: Duration | None = None) -> OpId:
+        """Like `last`, but await other processes, for at most `timeout` seconds. Raises WaitTimeout."""
+        seconds_of(timeout)
+        return self.last
+
+    @property
+    def durable(self) -> OpId:
+        """The OpId of the last entry that is synced to disk."""
+        return (self._writer or self._backend).durable
+
+    @property
+    def may_have_lost_tail(self) -> bool:
+        """Whether a power loss may have lost acknowledged operations: the log is not synced and was not closed cleanly.
+        """
+        return self._backend.writable("may_have_lost_tail").may_have_lost_tail
+
+    def segments(self) -> list[SegmentFacts]:
+        """Return all segments, by sequence number. For the active segment, only acknowledged entries count."""
+        return list(self._backend.view()[1])
+
+    def bytes_from(self, indexes: Sequence[int]) -> list[int]:
+        """For each index, return the bytes that an anchor there retains: its segment and all later ones."""
+        _, segments = self._backend.view()
+        return [sum(f.bytes for f in segments if f.is_open or f.last_index is None or f.last_index >= index)
+                for index in indexes]
+
+    def stats(self) -> dict[str, Any]:
+        """Return counts and sizes by name."""
+        return self._backend.stats()
+
+    def __repr__(self) -> str:
+        return f"<Log {self._backend.given_path!r} {self._backend.describe()}>"
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def read(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[Entry]:
+        """Iterate from `from_index` (by default the first entry) to the log's current end, or for about `max_bytes`.
+
+        Recent entries come from the cache, others from disk. Payloads are not copied. Reading from the last index + 1
+        returns nothing. Only one thread at a time may use the iterator.
+
+        Raises:
+            Collected: Log GC removed `from_index`, or removed an entry before the iterator reached it.
+            NotYetWritten: `from_index` is above the last index + 1, or entries already returned were since truncated.
+            InvalidArgument: `from_index` is negative.
+            LogClosed: The log is closed.
+            MissingOperations: The log has a gap.
+            CorruptionError: A segment is corrupt.
+            DiskError: A segment cannot be read.
+        """
+        return EntryIterator(*self._backend.entry_range(from_index, max_bytes))
+
+    def payloads(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[bytes]:
+        """Like `read()`, but yield only each entry's payload as bytes, which is cheaper than `bytes(entry)`."""
+        return EntryIterator(*self._backend.entry_range(from_index, max_bytes), as_bytes=True)
+
+    def payload_blocks(self, from_index: int | None = None,
+                       max_bytes: int | str | None = None) -> Iterator[PayloadBlock]:
+        """Like `payloads()`, but join them into blocks of about 64 KiB, without an object for each entry."""
+        return payload_blocks(self.read(from_index, max_bytes))
+
+    def read_batches(self, first: int, last: int, max_bytes: int) -> list[Part]:
+        """Return the acknowledged operations `first` to `last`, or about `max_bytes` of them, as serialised batches.
+
+        Raises the same errors as iterating over `read()`.
+        """
+        backend = self._backend.writable("read_batches()")
+        backend.require_open()
+        return read_batches(backend.reading.batch_source(backend.view), first, last, max_bytes)
+
+    def prepare_batches(self, first: int, last: int, max_bytes: int, maker: Maker) -> list[tuple[bytes, list[Any]]]:
+        """Like `read_batches()`, but converted by `maker`, and with a summary of each batch (log_batches.prepare)."""
+        if not self._writer:
+            raise self._backend.refusal("prepare_batches()")
+        backend = self._backend.writable()
+        backend.require_open()
+        return prepare(backend.reading.batch_source(backend.view), first, last, max_bytes, maker)
+
+    def get(self, index: int) -> Entry:
+        """Return the entry with this index. For an entry on disk, this is much faster than `read()`.
+
+        Raises:
+            Collected: The index is below the first retained entry.
+            NotYetWritten: The index is above the last entry.
+            InvalidArgument: The index is not positive.
+        """
+        if type(index) is not int:
+            index = whole_number(index, "the index of an entry")
+        try:
+            entry = self._find(index)
+        except OverflowError:
+            entry = None                # below or above all that a log can have
+        return self._backend.get(index) if entry is None else entry
+
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
+        """Like `read()`, but continue with later entries as they are acknowledged. Supports `for` and `async for`.
+
+        Args:
+            timeout: Seconds to wait for the next entry; None means no limit. Iteration ends without an error when it
+                expires, when the log is closed, and in a thread that is left over after the program has ended.
+
+        Raises:
+            NotYetWritten: Entries already returned were truncated or replaced.
+            LogPoisoned: A write or sync failed. Iteration can also raise the errors of `read()`.
+        """
+        return self._backend.writable("tail()").tail(from_index, timeout)
+
+    # -- consumers -----------------------------------------------------------------------------------------------------
+    def consumer(self, name: str, *, from_index: int | None = None, timeout: Duration | None = None) -> Consumer:
+        """Return an iterator like `tail()` that begins after the last entry committed under this name.
+
+        A consumer is stored when it is first asked for. From then on log GC keeps its uncommitted entries, also while
+        nothing reads them and after a restart, until `drop_consumer()`.
+
+        Args:
+            name: At most 32 ASCII letters, digits, underscores, dashes and dots.
+            from_index: Where a new consumer begins. By default, that is the first retained entry. It does not move an
+                existing one; `reset_consumer()` does.
+            timeout: Seconds to wait for the turn to read, or for the next entry; None means no limit. A loop ends
+                without an error when it expires, and another loop continues where that one ended.
+
+        Raises:
+            WaitTimeout: In an event loop, it would wait for a stopped process. Use `aconsumer()` there.
+        """
+        return Consumer(self, name, from_index, timeout)
+
+    async def aconsumer(self, name: str, *, from_index: int | None = None, timeout: Duration | None = None) -> Consumer:
+        """Like `consumer()`, but without blocking the event loop while the consumer is stored or looked up."""
+        return await withdrawable(lambda: self.consumer(name, from_index=from_index, timeout=timeout))
+
+    def consumers(self) -> dict[str, ConsumerLag]:
+        """Return the position and the lag of each consumer, by name."""
+        return self._backend.consumers()
+
+    def drop_consumer(self, name: str) -> None:
+        """Forget a consumer, so that log GC may remove its entries.
+
+        Raises:
+            NotFound: There is no such consumer.
+            LogLocked: The consumer is being read. Close it first.
+        """
+        backend = self._backend.writable("drop_consumer()")
+        with backend.idle_consumer(name):
+            backend.positions.drop(name)
+
+    def reset_consumer(self, name: str, index: int) -> None:
+        """Durably move a consumer back or ahead, so that its next reader begins at `index`.
+
+        Raises:
+            Collected, NotYetWritten: The index is below the first retained entry, or above the next one.
+            NotFound, LogLocked: As for `drop_consumer()`.
+        """
+        backend = self._backend.writable("reset_consumer()")
+        index = whole_number(index, "the index of an entry")
+        with backend.idle_consumer(name):
+            backend.positions.reset(name, backend.start_index(index, backend.writer.written_index))
+
+    # -- what a Consumer calls -----------------------------------------------------------------------------------------
+    @property
+    def _closed(self) -> bool:
+        return self._backend.is_closed
+
+    def _holder_pid(self) -> int | None:
+        return self._backend.holder_pid()
+
+    def _consumer_position(self, name: str, from_index: int | None) -> int:
+        return self._backend.writable().consumer_position(name, from_index)
+
+    def _commit_consumer(self, name: str, index: int, timestamp: int) -> None:
+        self._backend.writable().commit_consumer(name, index, timestamp)
+
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> LogFollower:
+        return self.tail(None, timeout).begin_after(index, self._backend.writable().require_entry(index, timestamp))
+
+    # -- keeping and collecting ----------------------------------------------------------------------------------------
+    def anchor(self, index: int, owner: str) -> Anchor:
+        """Retain entries from `index` on until the returned anchor is released. The anchor is a context manager."""
+        return self._backend.writable("anchor()").anchor(index, owner)
+
+    def gc(self) -> GcResult:
+        """Run log GC: remove unneeded segments, oldest first, and report what retains the rest.
+
+        Raises:
+            DiskError: A segment's file could not be removed. The next call tries again.
+            LogPoisoned: A write or sync failed. Reopen the log.
+            LogClosed: The log is closed.
+        """
+        return self._backend.writable("gc()").gc()
+
+    def gc_plan(self) -> GcPlan:
+        """Return what `gc()` would remove now, and what retains the rest. A new anchor may still change the outcome."""
+        return self._backend.writable("gc_plan()").gc_plan()
+
+    def truncate_after(self, index: int) -> None:
+        """Durably remove all entries above `index`. The next entry gets `index + 1`, and consumers move back to it.
+
+        Raises:
+            Collected: `index + 1` is below the first retained entry.
+            NotYetWritten: `index` is above the last entry.
+            NoSpace: The disk is full. Some entries above `index` may remain, and the log continues after `last`.
+                It is also raised as by `flush()`, before anything is removed.
+            LogPoisoned: A write or sync failed. Reopen the log.
+        """
+        self._backend.writable("truncate_after()").truncate_after(whole_number(index, "the index of an entry"))
+
+    # -- backups and the archive ---------------------------------------------------------------------------------------
+    def backup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
+        """Copy the log to a directory that opens as a log, while appends go on. The copy is verified and durable.
+
+        It has every entry that was acknowledged before the call, also for a read-only log whose view is older, and the
+        positions of the consumers. The backup of an encrypted log has the same key. After a failure or a crash, the
+        path holds what it held before.
+
+        Args:
+            path: A local directory that is missing or empty, or an earlier backup of this log. That is replaced
+                atomically, and its unchanged segments are not copied again.
+            progress: A function that is called with a `BackupProgress`. An exception from it cancels the backup.
+
+        Raises:
+            InvalidArgument: The path holds something else, or a backup that has been written to.
+            DirectoryLocked, LogLocked: Another backup to the path is in progress, or the path is open for writing.
+            Unsupported: The log is a tablet's. Use `Tablet.backup()`.
+            CorruptionError: The log is corrupt.
+            WaitTimeout: Segments kept being removed before they were copied.
+            DiskError: A file operation failed, for example for lack of space.
+        """
+        from kudu_storage.wal.backup.plain_log import back_up_log
+
+        self._backend.require_open()
+        self._record_end()
+        return back_up_log(self._path, path, progress)
+
+    async def abackup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
+        """Like `backup()`, but without blocking the event loop. `progress` is called in another thread."""
+        return await withdrawable(lambda: self.backup(path, progress=progress))
+
+    def _record_end(self) -> None:
+        self._backend.record_end()
+
+    def flush_archive(self, timeout: Duration | None = None) -> None:
+        """Close the active segment if it has entries, and wait until all that was appended so far is archived.
+
+        Raises:
+            DiskError: The archive failed, is not the log's, or has a gap. Archiving is retried in the background.
+            InvalidArgument: The log was opened without `archive`.
+            NoSpace, WaitTimeout, LogPoisoned, LogClosed: As for `flush()`.
+        """
+        backend = self._backend.writable("flush_archive()")
+        timeout_s = seconds_of(timeout)
+        backend.require_open()
+        if backend.archive is None:
+            raise InvalidArgument("the log was opened without an archive", path=self._path, advice="archive=DIRECTORY")
+        began = time.monotonic()
+        backend.writer.flush(timeout_s)
+        backend.archive.flush(timeout_s, began, time.sleep if may_yield() else None)
+
+    def reset_archive(self) -> None:
+        """Forget the archive that the log has had so far, and accept the `archive` of this opening.
+
+        Without that option, this ends archiving. With it, this accepts another archive, an emptied one, or a gap, and
+        waits for the closed segments as `close()` does. Take a new backup then, since earlier ones may not reach them.
+
+        Raises:
+            DiskError, WaitTimeout: The new archive fails. Archiving is retried in the background.
+            LogPoisoned, LogClosed: The log cannot be used.
+        """
+        backend = self._backend.writable("reset_archive()")
+        backend.require_open()
+        backend.require_directory()
+        if backend.archive is not None:
+            backend.archive.reset()
+
+
+class ReadOnlyLog(Log):
+    """What `Log.open(read_only=True)` returns. It refuses these calls before it looks at their arguments."""
+
+    def append_many(self, *arguments: Any, **options: Any) -> NoReturn:
+        raise self._backend.refusal("append_many()")
+
+    def aappend(self, *arguments: Any, **options: Any) -> NoReturn:
+        raise self._backend.refusal("aappend()")
+
+    def aappend_many(self, *arguments: Any, **options: Any) -> NoReturn:
+        raise self._backend.refusal("aappend_many()")
+
+    def consumer(self, *arguments: Any, **options: Any) -> NoReturn:
+        raise self._backend.refusal("consumer()")
+
+
+class SharedLog(Log):
+    """What `Log.open(shared=True)` returns. It can be pickled, and a task's wait for another process can end."""
+
+    _backend: SharedBackend
+
+    def __init__(self, path: str, opening: Opening, timeout_s: float | None = None) -> None:
+        from kudu_storage.wal.log.shared import SharedBackend
+
+        super().__init__(SharedBackend(path, opening, timeout_s))
+
+    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
+        if self._closed:
+            raise LogClosed("the log is closed", path=self._path)
+        if self._backend.opening.key is not None:
+            raise WrongType("an encrypted log cannot be pickled, because the pickle would hold its key",
+                            advice="open it in the other process")
+        return SharedLog, (self.path, self._backend.opening)
+
+    @property
+    def anchors(self) -> AnchorRegistry:        # type: ignore[override]
+        return self._backend.writable().anchors
+
+    async def alast(self, *, timeout: Duration | None = None) -> OpId:
+        return await self._backend.writable().alast(timeout=timeout)
+
+    def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
+        self._backend.close_for_task(timeout, is_quiet=is_quiet)
+
+
+def _serialised(message: Any) -> bytes:
+    from google.protobuf.message import EncodeError
+
+    try:
+        data = message.SerializeToString()
+    except AttributeError:
+        raise WrongType(f"an operation must be a protobuf message or bytes, not {type(message).__name__}") from None
+    except EncodeError as error:        # fields that are required are not set
+        raise BadFormat(f"a {type(message).__name__} cannot be serialised: {error}") from error
+    if not isinstance(data, bytes):
+        raise WrongType(f"an operation must be a protobuf message or bytes, not {type(message).__name__}")
+    return data
