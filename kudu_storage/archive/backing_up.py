@@ -92,14 +92,15 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
                 _logs_of(roots), home if isinstance(home, Path) else os.sep).for_any_files)
             if not earlier:
                 claim = stack.enter_context(claimed(repository, home, backup_id, [], is_required=True))
+            # Look again after claiming, since the backup may have expired before the claim (claims.C1).
             base = next((one.packs for one in newest if (one.directory_id, one.key) == (record.directory_id, record.key)
-                         and is_there(home / RECORDS / one.id)), [])        # claims.C1
+                         and is_there(home / RECORDS / one.id)), [])
             record = replace(record, packs=Packs(repository, home, server_key).store(
                 copy, backup_id, base, lambda *counts: progress and progress(BackupProgress("copying", *counts))))
             path, data = home / RECORDS / backup_id, encode_checked(record.to_json())
             if is_there(claim):
                 repository.write(path, data)
-            if not is_there(claim):     # claims.C3
+            if not is_there(claim):     # Without its claim, the packs of this backup may have been deleted (claims.C3).
                 repository.delete(path)
                 raise WaitTimeout("`archive expire` has taken this backup for abandoned, because it ran for a day",
                                   path=str(home), advice="check the clocks, and back up again")

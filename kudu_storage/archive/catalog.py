@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kudu_storage.archive.access import AnyPath
-from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.sources import Service, SourceDir
 from kudu_storage.archive.stored.files import BACKUPS, RETIRED, Repository, entries, read
 from kudu_storage.archive.stored.records import Record, read_choices, read_records
 from kudu_storage.common import arguments
@@ -50,7 +50,7 @@ class Catalog:
             except PermissionError:
                 self.unreadable.append(f"{BACKUPS}/{home.name}")
                 continue
-            sources = {one.directory_id: Source(one.directory_id, one.host, one.path) for one in records}
+            sources = {one.directory_id: SourceDir(one.directory_id, one.host, one.path) for one in records}
             for record in records:
                 sources[record.directory_id].records.append(record)
             if records or corrupt:
@@ -100,10 +100,10 @@ class Catalog:
                 source.logs[tablet_id] = history
                 yield Service(tablet_id, self.repository.home_of(tablet_id), [source])
 
-    def _source_of(self, branch: Branch) -> Source:
+    def _source_of(self, branch: Branch) -> SourceDir:
         origin = self.origin_of(branch)
         root, wals = os.path.split(os.path.dirname(origin.path))
-        return Source(branch.timeline.directory_id, origin.host, root if wals == WALS else origin.path,
+        return SourceDir(branch.timeline.directory_id, origin.host, root if wals == WALS else origin.path,
                       origin.restored_from)
 
     def is_retired(self, branch: Branch) -> bool:
@@ -115,13 +115,13 @@ class Catalog:
             self._origins[branch] = parse_origin(read(branch.timeline.location / ORIGIN) or b"") or Origin("", "")
         return self._origins[branch]
 
-    def table_names(self, source: Source, tablet_id: str) -> list[str]:
+    def table_names(self, source: SourceDir, tablet_id: str) -> list[str]:
         """Return the names that a tablet's table is known to have had, oldest first."""
         first = source.logs[tablet_id].branches[:1] if tablet_id in source.logs else []
         return list(filter(None, [*(self.origin_of(branch).table_name for branch in first),
                                   *(record.tables.get(tablet_id) for record in source.records)]))
 
-    def tablets_named(self, source: Source, name: str) -> set[str]:
+    def tablets_named(self, source: SourceDir, name: str) -> set[str]:
         return {tablet_id for tablet_id in source.tablet_ids
                 if name == tablet_id or name in self.table_names(source, tablet_id)}
 
@@ -152,7 +152,7 @@ def retirement_of(branch: Branch) -> str:
     return f"{branch.name}-{branch.last}"
 
 
-def later_logs(source: Source, record: Record) -> list[str]:
+def later_logs(source: SourceDir, record: Record) -> list[str]:
     """Return the archived logs that a backup lacks, because their tables were created after it."""
     return [tablet_id for tablet_id in source.logs if tablet_id not in (*record.ends, *record.other_logs)]
 

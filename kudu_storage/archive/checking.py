@@ -17,7 +17,7 @@ from kudu_storage.archive.catalog import Catalog, later_logs, open_catalog
 from kudu_storage.archive.listing import corrupt_records, log_info, starts_of
 from kudu_storage.archive.restored_logs import RestoreOptions
 from kudu_storage.archive.restoring import restore_source, surviving_directory
-from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.sources import Service, SourceDir
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import RECORDS, is_there
 from kudu_storage.archive.stored.packs import PackChecks
@@ -108,7 +108,8 @@ class _Check:
             return CheckReport(service.name, None, None, tuple(problems), ("it has no backup, and was not checked",))
         out, restored = self.catalog.scratch / secrets.token_hex(8), None
         with claimed(self.catalog.repository, service.home, out.name, service.records, is_required=False):
-            if not all(is_there(service.home / RECORDS / record.id) for record in service.records):     # claims.C1
+            # A backup may have expired before it was claimed (claims.C1).
+            if not all(is_there(service.home / RECORDS / record.id) for record in service.records):
                 with open_catalog(self.catalog.repository, self.catalog.scratch) as catalog:
                     return replace(self, catalog=catalog).run(catalog.find(service.name))
             try:
@@ -131,7 +132,7 @@ class _Check:
     def _age_s(self, timestamp: int) -> float:
         return to_micros(self.started - timestamp) / 1e6
 
-    def _age_problems(self, source: Source) -> Iterator[str]:
+    def _age_problems(self, source: SourceDir) -> Iterator[str]:
         if self.max_age_s is None:
             return
         if not source.records:
@@ -141,7 +142,7 @@ class _Check:
         elif age_s < -_AHEAD_S_MAX:
             yield f"the newest backup is dated {time_text(source.records[-1].started)}, so a clock is or was wrong"
 
-    def _lag_problems(self, source: Source) -> Iterator[str]:
+    def _lag_problems(self, source: SourceDir) -> Iterator[str]:
         if self.max_lag_s is None:
             return
         newest, root = source.records[-1] if source.records else None, surviving_directory(source, True)
@@ -160,7 +161,7 @@ class _Check:
                 yield (f"the repository lacks {'the' if local else 'any'} writes to log {tablet_id} from "
                        f"{time_text(timestamp)} on, which is not within the last {duration_text(self.max_lag_s)}")
 
-    def _file_problems(self, service: Service, chosen: Source) -> Iterator[str]:
+    def _file_problems(self, service: Service, chosen: SourceDir) -> Iterator[str]:
         checks = PackChecks(service.home)
         for source in [chosen] if self.only_latest or self.branch else service.sources:
             for record in source.records[-1 if self.only_latest else 0:]:
@@ -201,7 +202,7 @@ def _time_of(log: Path, index: int, if_collected: int) -> int | None:
     return if_collected or 1
 
 
-def _segment_problems(service: Service, source: Source, tablet_id: str) -> Iterator[str]:
+def _segment_problems(service: Service, source: SourceDir, tablet_id: str) -> Iterator[str]:
     """Read each segment that continues a backup. A remote one is removed again at once."""
     first: dict[StoredTimeline, int] = {}
     ends = [end for _, end in starts_of(service, source, tablet_id)]
@@ -215,7 +216,8 @@ def _segment_problems(service: Service, source: Source, tablet_id: str) -> Itera
                 with open_segment(path) as segment:
                     verify_segment(segment, tablet_id, lambda: None)
             except MissingKey:
-                if sequence > min(end.sequence for end in ends):        # history/segments.V5
+                # The copy of a backup's last segment may have a key that was rotated since (history/segments.V5).
+                if sequence > min(end.sequence for end in ends):
                     raise
             except (CorruptionError, Unsupported) as error:
                 yield f"{timeline.name_of(sequence)} is corrupt: {error.detail}"

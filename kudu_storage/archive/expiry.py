@@ -19,7 +19,7 @@ from kudu_storage.archive.access import Age, AnyPath, Key, age_seconds, opened
 from kudu_storage.archive.catalog import Catalog, open_catalog, retirement_of
 from kudu_storage.archive.listing import corrupt_records
 from kudu_storage.archive.retention import Retention
-from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.sources import Service, SourceDir
 from kudu_storage.archive.stored.claims import read_claims
 from kudu_storage.archive.stored.files import PACKS, RECORDS, RETIRED, entries, read
 from kudu_storage.archive.stored.packs import PackChecks
@@ -90,13 +90,14 @@ class _Plan:
 
     def __init__(self, service: Service, retention: Retention) -> None:
         self.service, self._retention, self._checks = service, retention, PackChecks(service.home)
-        self.forked = {source: fork for source in service.current if (fork := source.clone_error())}    # sources.S4
+        # Clones of a volume fork its logs, and nothing expires until the user chooses one (sources.S4).
+        self.forked = {source: fork for source in service.current if (fork := source.clone_error())}
         self.problems = [*corrupt_records(service), *(f"nothing expires: {fork}" for fork in self.forked.values())]
         oldest = {source: self._oldest_kept(source) for source in service.current}
         horizon = next(iter(oldest.values())) if len(oldest) == 1 else None
         pinned = {record.id for claim in read_claims(service.home) if not claim.is_stale for record in claim.records}
         self.kept = {record for record in service.records if record.id in pinned}
-        self.retired: list[Source] = []
+        self.retired: list[SourceDir] = []
         for source in service.sources:
             if source not in oldest and horizon is not None and self.kept.isdisjoint(source.records) and (
                     source.records[-1].number < horizon.number if source.records
@@ -110,7 +111,7 @@ class _Plan:
         self.deleted = sorted([*(record.id for record in service.records if record not in self.kept),
                                *(one for one in service.corrupt if horizon and number_of(one) < horizon.number)])
 
-    def _oldest_kept(self, source: Source) -> Record | None:
+    def _oldest_kept(self, source: SourceDir) -> Record | None:
         """Return the backup with which a source fulfils the policy, or None if it does not yet (X1)."""
         if source in self.forked:
             return None
@@ -123,7 +124,7 @@ class _Plan:
             usable = [record for record in usable if record not in troubles]
         return None
 
-    def _trouble(self, source: Source, record: Record) -> str | None:
+    def _trouble(self, source: SourceDir, record: Record) -> str | None:
         if source.is_outdated(record):
             return "it is of an older state of the directory than an earlier backup"
         try:
@@ -165,7 +166,8 @@ class _Deletion:
 
     def _retire(self, home: Location, branch: Branch) -> None:
         if not self._is_dry and not self._catalog.is_retired(branch):
-            self._repository.write(home / RETIRED / retirement_of(branch), b"")      # X5
+            # The mark is an empty file, so that a full repository can take it (X5).
+            self._repository.write(home / RETIRED / retirement_of(branch), b"")
 
     def _still_needed(self, own: Location) -> tuple[list[Record], set[str]]:
         """Return the backups of all names that are left or claimed, and the ids of those whose packs are unknown."""
@@ -173,7 +175,8 @@ class _Deletion:
         for home in self._repository.homes():
             with contextlib.suppress(*(() if home == own else (PermissionError,))):     # It is another user's.
                 # A claim that has become stale only now has not been removed, so its backup may still complete.
-                claims = [claim for claim in read_claims(home) if not (self._is_dry and claim.is_stale)]    # claims.C1
+                # Claims are read before records, so that a new backup shows in one of them (claims.C1).
+                claims = [claim for claim in read_claims(home) if not (self._is_dry and claim.is_stale)]
                 records, corrupt = read_records(home)
                 needed += [record for claim in claims for record in claim.records]
                 needed += [record for record in records if record.id not in self._deleted]
@@ -208,14 +211,16 @@ class _Deletion:
     def _shorten(self, branch: Branch, first: int) -> int:
         """Delete a timeline's segments below a number, and return how many."""
         timeline = branch.timeline
-        while timeline.has(first) and (outline := timeline.outline(first)) and not outline.last_index:      # X3
+        # Keep a segment with operations, by which the timeline is recognized (X3).
+        while timeline.has(first) and (outline := timeline.outline(first)) and not outline.last_index:
             first -= 1
         runs = [old for run in timeline.runs if (old := range(run.start, min(run.stop, first)))]
         if runs and not self._is_dry:
             try:
                 self._mark_expired(timeline.location / EXPIRED, first)
             except OSError as error:
-                if error.errno not in (errno.ENOSPC, errno.EDQUOT):     # X5
+                # A full repository must still be able to free space (X5).
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                     raise
             for sequence in (sequence for run in runs for sequence in run):
                 self._repository.delete(timeline.location / segment_name(sequence))

@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from kudu_storage.archive.access import AnyPath, Key, opened
 from kudu_storage.archive.catalog import Catalog, later_logs, open_catalog
-from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.sources import Service, SourceDir
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.opid import OpId
@@ -109,7 +109,7 @@ def corrupt_records(service: Service) -> tuple[str, ...]:
 
 
 def _branches_of(catalog: Catalog, service: Service) -> Iterator[BranchInfo]:
-    for source in service.sources or [Source("", "", "")]:
+    for source in service.sources or [SourceDir("", "", "")]:
         is_forked = len(service.current) > 1 or source.clone_error() is not None
         yield BranchInfo(service.name, source.id, source.place,
                          "ended" if source not in service.current else "forked" if is_forked else "current",
@@ -118,7 +118,7 @@ def _branches_of(catalog: Catalog, service: Service) -> Iterator[BranchInfo]:
                          corrupt_records(service))
 
 
-def starts_of(service: Service, source: Source, tablet_id: str) -> Iterator[tuple[Record | None, LogEnd]]:
+def starts_of(service: Service, source: SourceDir, tablet_id: str) -> Iterator[tuple[Record | None, LogEnd]]:
     """Yield the backups from which a log is restored, each with the log's end. None stands for its first segment."""
     records = source.records or list(filter(source.continues, service.records))
     if not records or tablet_id in later_logs(source, records[0]):
@@ -128,7 +128,7 @@ def starts_of(service: Service, source: Source, tablet_id: str) -> Iterator[tupl
             yield record, record.ends[tablet_id]._replace(directory_id=source.directory_id)
 
 
-def log_info(catalog: Catalog, service: Service, source: Source, tablet_id: str) -> LogInfo:
+def log_info(catalog: Catalog, service: Service, source: SourceDir, tablet_id: str) -> LogInfo:
     history, spans, problems = source.logs.get(tablet_id), [], []
     for record, end in starts_of(service, source, tablet_id):
         first, last = (record.last_timestamp, record.started) if record else (0, 0)

@@ -11,7 +11,7 @@ from pathlib import Path
 from kudu_storage.archive import access
 from kudu_storage.archive.catalog import Catalog, later_logs
 from kudu_storage.archive.listing import first_timestamp
-from kudu_storage.archive.sources import Source
+from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text, to_datetime
@@ -51,7 +51,7 @@ class RestoreOptions:
 class _SourceArchive(Archive):
     """The archive without the branches of other directories. It lists each log again, after the backup was claimed."""
 
-    def __init__(self, address: str, source: Source, record: Record | None, options: RestoreOptions, scratch: Path
+    def __init__(self, address: str, source: SourceDir, record: Record | None, options: RestoreOptions, scratch: Path
                  ) -> None:
         super().__init__(address, branches=filter(None, [options.timeline]),
                          surviving=filter(None, [options.surviving]), scratch_parent=scratch,
@@ -86,7 +86,7 @@ class RestoredLogs:
         are_all: After rebuild(), whether no table was left out on request.
     """
 
-    def __init__(self, catalog: Catalog, source: Source, record: Record | None, rebuilding: Rebuilding,
+    def __init__(self, catalog: Catalog, source: SourceDir, record: Record | None, rebuilding: Rebuilding,
                  options: RestoreOptions) -> None:
         self._catalog, self._source, self._record = catalog, source, record
         self._rebuilding, self._options, self._scratch = rebuilding, options, rebuilding.output.scratch
@@ -231,8 +231,9 @@ class RestoredLogs:
             options.at, allow_short_log=allows_short,
             progress=lambda done, total, _: options.progress(RebuildProgress("replaying", done, total)))
         result = self._rebuilding.one(files, blocks, replace(self._rebuilding.options, continuation=continuation))
+        # An earlier backup stands in for a corrupt one only if it leads as far (archive/restoring.Z2).
         if options.passed_over and (end := options.passed_over.ends.get(tablet_id)) \
-                and (result.last_time or to_datetime(0)) < to_datetime(end.timestamp):      # archive/restoring.Z2
+                and (result.last_time or to_datetime(0)) < to_datetime(end.timestamp):
             raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
                                     f"operation, at {time_text(end.timestamp)}",
                                     advice="`archive restore --allow-short-log` restores what is left")

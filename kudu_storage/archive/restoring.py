@@ -19,7 +19,7 @@ from kudu_storage.archive import access
 from kudu_storage.archive.access import AnyPath, Key
 from kudu_storage.archive.catalog import Catalog, open_catalog
 from kudu_storage.archive.restored_logs import RestoredLogs, RestoreOptions
-from kudu_storage.archive.sources import Service, Source
+from kudu_storage.archive.sources import Service, SourceDir
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, number_of
@@ -119,7 +119,7 @@ def _identity(root: Path) -> str:
     return directory_id(str(root / WALS / "any" if is_dir(root / WALS) else root))
 
 
-def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
+def surviving_directory(source: SourceDir, given: AnyPath | bool) -> Path | None:
     """Return the directory that was named, or with True the source's own if it is still there."""
     if not isinstance(given, bool):
         return Path(arguments.directory(given, "surviving must be a string, a path or a bool"))
@@ -132,7 +132,7 @@ def surviving_directory(source: Source, given: AnyPath | bool) -> Path | None:
     return None
 
 
-def restore_source(catalog: Catalog, service: Service, source: Source, out: Path, options: RestoreOptions
+def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: Path, options: RestoreOptions
                    ) -> RestoreReport:
     """Restore one branch. Raises as restore()."""
     if options.timeline is None and (fork := source.clone_error(options.at)):
@@ -161,7 +161,8 @@ def restore_source(catalog: Catalog, service: Service, source: Source, out: Path
                 used = record
                 break
         if used is not None and used is not records[0] and not options.allow_short_log:
-            options = replace(options, passed_over=records[0])      # Z2
+            # The archive must lead at least as far as the corrupt backup did (Z2).
+            options = replace(options, passed_over=records[0])
         logs = RestoredLogs(catalog, source, used, rebuilding, options)
         try:
             results = logs.rebuild()
@@ -169,7 +170,7 @@ def restore_source(catalog: Catalog, service: Service, source: Source, out: Path
                 replace_file(str(output.root / RESTORED), verbatim=True, data=encode_checked(
                     Restored(source.directory_id, used.manifest.source_id, access.now(), service.name)))
         except BaseException as error:
-            rebuilding.undo()       # Z1
+            rebuilding.undo()       # The output has all tables or none (Z1).
             if isinstance(error, CorruptionError) and (error.path or "").startswith(str(output.scratch)):
                 error.path = os.path.relpath(str(error.path), output.scratch)       # It begins with the backup's id.
             raise
@@ -179,7 +180,7 @@ def restore_source(catalog: Catalog, service: Service, source: Source, out: Path
                          (*warnings, *logs.warnings))
 
 
-def _candidates(service: Service, source: Source, options: RestoreOptions) -> list[Record]:
+def _candidates(service: Service, source: SourceDir, options: RestoreOptions) -> list[Record]:
     """Return the backups that lead to the requested time, the best first."""
     at, own = options.at, [record for record in source.records if _is_on_branch(source, record, options.timeline)]
     borrowed = [record for record in service.records if record not in source.records and source.continues(record)]
@@ -204,7 +205,7 @@ def _candidates(service: Service, source: Source, options: RestoreOptions) -> li
     return records[::-1]
 
 
-def _require_past(catalog: Catalog, source: Source, record: Record, options: RestoreOptions) -> None:
+def _require_past(catalog: Catalog, source: SourceDir, record: Record, options: RestoreOptions) -> None:
     """Refuse a time before the oldest backup if a truncation or a drop may have removed something in between."""
     if (at := options.at) is None or at >= record.started or record not in source.records[:1]:
         return
@@ -222,7 +223,7 @@ def _require_past(catalog: Catalog, source: Source, record: Record, options: Res
                                     "oldest backup", advice=f"{later}, or `archive restore --table` for the others")
 
 
-def _may_have(source: Source, record: Record, table: str) -> bool:
+def _may_have(source: SourceDir, record: Record, table: str) -> bool:
     """Return False if a table is known to have been dropped before a backup, and no other was created since."""
     ids = {tablet_id for one in source.records for tablet_id in one.ends
            if table in (tablet_id, one.tables.get(tablet_id))}
@@ -230,7 +231,7 @@ def _may_have(source: Source, record: Record, table: str) -> bool:
         tablet_id not in (*record.ends, *record.other_logs) for tablet_id in source.logs)
 
 
-def _only_grew(source: Source, before: Record | None, record: Record, at: int) -> bool:
+def _only_grew(source: SourceDir, before: Record | None, record: Record, at: int) -> bool:
     """Return whether a backup from after a time lacks nothing of that time, as after a drop or a truncation."""
     if before is not None and record.manifest.kind == "log":        # Log GC and consumers may have gone on since.
         with contextlib.suppress(InvalidArgument):
@@ -243,7 +244,7 @@ def _only_grew(source: Source, before: Record | None, record: Record, at: int) -
         before and source.logs.keys() & set(record.other_logs) - set(before.other_logs))
 
 
-def _is_on_branch(source: Source, record: Record, timeline: str | None) -> bool:
+def _is_on_branch(source: SourceDir, record: Record, timeline: str | None) -> bool:
     """Return False for the backup of a clone with the same directory, against which the user has decided."""
     for tablet_id, history in source.logs.items():
         if (end := record.ends.get(tablet_id)) is None:

@@ -26,7 +26,7 @@ from kudu_storage.wal.archive.layout import EXPIRED
 
 
 @dataclass(eq=False)
-class Source:
+class SourceDir:
     """One directory, with its backups, oldest first, and its own branches of each log by tablet id.
 
     Before its first backup, only `restored_from` names the directory of which it is a restore.
@@ -103,12 +103,12 @@ class Source:
             route_of(branch, end, None).fit == Fit.AFTER_GAP for branch in self.logs[tablet_id].current())
             for tablet_id, end in record.ends.items())
 
-    def differs_from(self, other: Source) -> float:
+    def differs_from(self, other: SourceDir) -> float:
         """Return the time of its first archived operation that the other lacks, or 0 if that is unknown."""
         return min((max(map(self.logs[tablet_id].branches[0].differs_from, other.logs[tablet_id].branches))
                     for tablet_id in self.logs.keys() & other.logs.keys()), default=0)
 
-    def closeness_to(self, other: Source) -> tuple[float, int]:
+    def closeness_to(self, other: SourceDir) -> tuple[float, int]:
         return self.differs_from(other), -other.first_used
 
     # -- when it was used, in hybrid times -----------------------------------------------------------------------------
@@ -136,7 +136,7 @@ class Source:
         """The last segment of each timeline, and under "" the number of the last backup. It needs no clock."""
         return {"": self.records[-1].number if self.records else 0, **{one.name: one.last for one in self.branches}}
 
-    def follows(self, other: Source) -> bool:
+    def follows(self, other: SourceDir) -> bool:
         """Return whether the other was last used before this one was first."""
         if self.records and other.records:
             return other.records[-1].number < self.records[0].number and other.last_archived <= self.first_used
@@ -157,7 +157,7 @@ class Service:
 
     name: str
     home: Location
-    sources: list[Source]
+    sources: list[SourceDir]
     choices: list[Choice] = field(default_factory=list)
     corrupt: list[str] = field(default_factory=list)
 
@@ -166,7 +166,7 @@ class Service:
         return sorted((record for source in self.sources for record in source.records), key=lambda one: one.number)
 
     @cached_property
-    def current(self) -> list[Source]:
+    def current(self) -> list[SourceDir]:
         """The sources that count (S1, S2)."""
         known = {source.directory_id for source in self.sources}
         # A restore that takes over chooses its directory before that has stored anything.
@@ -175,7 +175,7 @@ class Service:
             last > others.get(source.directory_id, {}).get(name, -1) for name, last in source.progress.items())]
         return [older for older in left if not any(self._replaces(newer, older) for newer in left)] or left
 
-    def _replaces(self, newer: Source, older: Source) -> bool:
+    def _replaces(self, newer: SourceDir, older: SourceDir) -> bool:
         """S1. The newer one may have been renamed since."""
         places = {newer.place, *(f"{record.host}:{record.path}" for record in newer.records)}
         if newer is older or older.place not in places or not newer.follows(older):
@@ -184,21 +184,21 @@ class Service:
         is_stray = not (older.records or self._originals_of(older))
         return is_restored or is_stray or not self._ancestry(newer).isdisjoint(self._ancestry(older))
 
-    def _ancestry(self, source: Source) -> set[Source]:
+    def _ancestry(self, source: SourceDir) -> set[SourceDir]:
         """Return a source, its originals, and theirs."""
         found = [source]
         for one in found:
             found += [original for original in self._originals_of(one) if original not in found]
         return set(found)
 
-    def _originals_of(self, source: Source) -> list[Source]:
+    def _originals_of(self, source: SourceDir) -> list[SourceDir]:
         """Return the sources of which one may be a copy."""
         if source.restored is not None:
             return [other for other in self.sources if other.directory_id == source.restored.directory_id]
         return [other for other in self.sources if other.directory_id == source.restored_from
                 or (other.first_used < source.first_used and other.tablet_ids & source.tablet_ids)]
 
-    def _at(self, source: Source, timestamp: int) -> Source:
+    def _at(self, source: SourceDir, timestamp: int) -> SourceDir:
         """Return the source that was in a source's place at a hybrid time."""
         for _ in self.sources:
             if timestamp > (source.created or source.first_used):
@@ -216,12 +216,12 @@ class Service:
             source = before[-1]
         return source
 
-    def branch(self, name: str) -> Source | None:
+    def branch(self, name: str) -> SourceDir | None:
         """Return the source with this id, or with a timeline of this name."""
         return next((source for source in self.sources
                      if name == source.id or any(name == branch.name for branch in source.branches)), None)
 
-    def pick(self, at: int | None, branch: str | None) -> Source:
+    def pick(self, at: int | None, branch: str | None) -> SourceDir:
         """Return the source to restore. Raises NotFound, MissingOperations, or InvalidArgument at a fork (S3)."""
         if branch is not None:
             if (named := self.branch(branch)) is None:
@@ -243,7 +243,7 @@ class Service:
                                     advice=f"a later time, or --branch {found[0].id} for the restored copy's own past")
         return found[0]
 
-    def fork_error(self, sources: list[Source]) -> InvalidArgument:
+    def fork_error(self, sources: list[SourceDir]) -> InvalidArgument:
         return InvalidArgument(f"{self.name!r} has forked into the branches {', '.join(map(str, sources))}",
                                advice="`kudu-storage archive choose` with the real service's branch, or `archive "
                                       "restore --branch`; a copy that stays in use needs `archive backup --name`")

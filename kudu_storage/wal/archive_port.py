@@ -9,7 +9,7 @@ from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.retention import ArchiveFacts
 
 
-class Archive(Protocol):
+class ArchivePort(Protocol):
     """archive/log_archive.py implements and documents it."""
 
     archived: int

@@ -75,7 +75,8 @@ def recorded_facts(directory: str | os.PathLike[str]) -> ArchiveFacts | None:
     with contextlib.suppress(KuduStorageError):
         if (record := read_record(directory)) is not None and record.sequence and read_gap(directory) is None:
             with open_segment(os.path.join(directory, segment_name(record.sequence))) as segment:
-                if record == ArchiveRecord.up_to(segment, record.location, record.timeline):        # E2
+                # A truncation may have replaced the segment that was archived (E2).
+                if record == ArchiveRecord.up_to(segment, record.location, record.timeline):
                     return ArchiveFacts(record.location, record.sequence)
     return None if record is None else ArchiveFacts(record.location, 0)
 

@@ -207,7 +207,7 @@ class _Watch:
                 future.set_result(None)
         fd, self.fd = self.fd, -1
         if fd >= 0:
-            self._writer.forget(fd)         # E3
+            self._writer.forget(fd)         # The log must not write to a closed descriptor (E3).
             self._loop.remove_reader(fd)
             os.close(fd)
 

@@ -264,7 +264,7 @@ def _arrange(files: list[SurveyedFile], known: SurveyedFile | None) -> Survey:
     survey.files.sort(key=lambda file: ((number := _number(survey, file)) is None, number or 0,
                                         file.left_out is not None))
     is_followed = False
-    for file in reversed(survey.files):     # Y2
+    for file in reversed(survey.files):     # A file of zeros that is followed by data has lost its start (Y2).
         if file.verdict == "blank" and is_followed:
             file.verdict, file.error = "unreadable", _lost_start(file.file, file.error, "other segments follow")
         is_followed |= file.verdict in ("member", "unreadable") and _number(survey, file) is not None
@@ -374,7 +374,7 @@ def _compare_end(survey: Survey, manifest: LogManifest, synced: Position) -> Non
     members = survey.members
     for file in survey.files:
         if file.segment is not None and file.verdict == "member":
-            file.segment.synced = synced        # Y4
+            file.segment.synced = synced        # No scan may take lost entries for a torn tail (Y4).
             if file.error is None and (problem := _differs_from_synced(file.segment)) is not None:
                 survey.between.append(problem)
     first = max(_used_numbers(survey), default=manifest.first_sequence - 1) + 1

@@ -23,7 +23,7 @@ from kudu_storage.fs.object_stores.paths import Location
 _AGE_MAX_S: Final = 24 * 3600
 
 
-class Claim(NamedTuple):
+class BackupClaim(NamedTuple):
     path: Location
     records: list[Record]
     is_stale: bool
@@ -47,7 +47,7 @@ def claimed(repository: Repository, home: Location, name: str, records: Sequence
             repository.delete(path)
 
 
-def read_claims(home: Location) -> list[Claim]:
+def read_claims(home: Location) -> list[BackupClaim]:
     """List a name's claims. One that cannot be parsed is still being written, so its user has yet to look (C1)."""
     claims = []
     for path in entries(home / CLAIMS):
@@ -56,7 +56,7 @@ def read_claims(home: Location) -> list[Claim]:
             records, has_ended = decode_checked(read(path) or b"", lambda stored: (
                 [Record.from_json(record) for record in stored["records"]],
                 _has_ended(stored["pid_space"], stored["pid"]))) or ([], False)
-            claims.append(Claim(path, records, is_old or has_ended))
+            claims.append(BackupClaim(path, records, is_old or has_ended))
     return claims
 
 

@@ -145,7 +145,7 @@ def read_records(home: Location) -> tuple[list[Record], list[str]]:
 
 
 class Choice(NamedTuple):
-    """The directory that is the real service. `others` has the `Source.progress` of each other one by then."""
+    """The directory that is the real service. `others` has the `SourceDir.progress` of each other one by then."""
 
     directory_id: str
     others: dict[str, dict[str, int]]

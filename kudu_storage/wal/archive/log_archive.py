@@ -49,7 +49,7 @@ from kudu_storage.wal.archive.recorder import Recorder
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
 from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
 from kudu_storage.wal.archive_options import ArchiveOptions
-from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.archive_record import ArchiveRecord
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
@@ -67,7 +67,7 @@ _LARGE_ARCHIVE_LOGS: Final = 64
 _LISTING_S: Final = 60.0
 
 
-class _Place:
+class _ArchivePlace:
     """What the logs of one archive share. Any thread may set its fields."""
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class _Place:
         return numbers.get(tablet_id, 0)
 
 
-_places: weakref.WeakValueDictionary[str, _Place] = weakref.WeakValueDictionary()
+_places: weakref.WeakValueDictionary[str, _ArchivePlace] = weakref.WeakValueDictionary()
 after_fork_in_child(_places.clear)
 
 
@@ -95,7 +95,7 @@ class _Outdated(Exception):
     """The log was truncated or closed while a thread worked for it."""
 
 
-class LogArchive(Archive):
+class LogArchive(ArchivePort):
     """Call `start()` once the log is open. It is thread-safe. Raises InvalidArgument.
 
     Args:
@@ -113,7 +113,7 @@ class LogArchive(Archive):
         self.options = options
         self.timeout_s = options.timeout_s
         self._archiver = process_archiver()
-        self.place = _places.setdefault(options.target, _Place())
+        self.place = _places.setdefault(options.target, _ArchivePlace())
         self._directory, self._tablet_id, self._is_synced = directory, tablet_id, is_synced
         self._pid = os.getpid()
         self._lock = _thread.RLock()        # Guards the next five, and is never held across I/O.
@@ -121,7 +121,7 @@ class LogArchive(Archive):
         self._generation = 0                # A3: it rises when the writer is given up, and when there is a new one
         self._is_active = True
         self._closed_sequence = writer.segment_progress[0]
-        self.archived = 0                   # A1
+        self.archived = 0                   # Log GC keeps all segments after this one (A1).
         self._waiters: set[Signal] = set()
         self._has_warned_of_rest = False
         self._recorder = Recorder(directory, options.name)
@@ -196,7 +196,7 @@ class LogArchive(Archive):
         """Return the last segment that can be archived, and the age of the active one's first entry."""
         with self._lock:
             closed, age_s = self._writer.segment_progress
-            if self._writer.is_poisoned:        # A4
+            if self._writer.is_poisoned:        # Only recovery can tell where the failed segment ends (A4).
                 return self._closed_sequence, None
             self._closed_sequence = closed
             return closed, age_s
@@ -373,7 +373,7 @@ class LogArchive(Archive):
             raise DiskError("the store cannot be used, because the program is exiting", path=self.options.name)
         if self._timeline is not None and self._timeline_generation == generation \
                 and not self._timeline.has(self.archived):
-            self._timeline_generation = -1      # A5
+            self._timeline_generation = -1      # The predecessor is gone, so look for a timeline again (A5).
         if self._timeline_generation != generation:
             self._choose_timeline(generation, closed)
         assert self._timeline is not None
@@ -399,13 +399,15 @@ class LogArchive(Archive):
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
         store, record = self._open_store(), self._recorder.read()
-        require_recorded(store, self.options.name, record, min(sizes))      # A6
+        # Write to no other archive than the recorded one, such as an empty mount point (A6).
+        require_recorded(store, self.options.name, record, min(sizes))
         claim = Claim(store, self._directory.path, closed)
         self._require_generation(generation)
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
             functools.partial(self._local_segment, generation), claim, self._lost_number)
-        if (missing := first_missing(store, record, timeline, min(sizes), claim)) is not None:     # A7
+        # Record a gap and go on, so that rebuilds see it (A7).
+        if (missing := first_missing(store, record, timeline, min(sizes), claim)) is not None:
             with self._recorder.lock:
                 self._require_generation(generation)
                 self._recorder.note_gap(missing, record)

@@ -10,7 +10,7 @@ from typing import Any
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
-from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.archive_record import RESET, ArchiveRecord, forget_archive, read_record, recorded_facts
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.retention import ArchiveFacts
@@ -18,7 +18,7 @@ from kudu_storage.wal.retention import ArchiveFacts
 _log = get_logger(__name__)
 
 
-class OmittedArchive(Archive):
+class OmittedArchive(ArchivePort):
     """It reads the record for each log GC, because any process may reset it. It is thread-safe."""
 
     def __init__(self, directory: LogDirectory) -> None:

@@ -15,7 +15,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kudu_storage.wal.fill.histories import History, Part, joined, parts_of
+from kudu_storage.wal.fill.histories import OpHistory, Part, joined, parts_of
 from kudu_storage.wal.fill.report import KnownEnds, Missing
 from kudu_storage.wal.fill.runs import Draft, Hole
 
@@ -33,7 +33,7 @@ class Bridging:
     def __init__(self, drafts: Sequence[Draft], sources: Callable[[], Sequence[Part]], ends: KnownEnds) -> None:
         self.stop: Hole | None = None
         self.missing: list[Missing] = []
-        self.known = History()
+        self.known = OpHistory()
         self._drafts, self._sources, self._ends = drafts, sources, ends
         self._has_commits = any(run.summary.commits for draft in drafts for run in draft.runs)
         self._committed = self._writer_id = 0       # the last ones before the hole
@@ -52,7 +52,7 @@ class Bridging:
             self._writer_id = part.writers[-1].id if part.writers else 0
         self._fill_end([] if parts[-1].history else parts[-1].holes)
 
-    def _fill_start(self, part: Part, truth: History) -> None:
+    def _fill_start(self, part: Part, truth: OpHistory) -> None:
         first, last = self._ends.first_index or _footer_range(self._drafts[0])[0], part.history.first - 1
         if not part.holes:
             if (self._ends.first_index or last + 1) <= last:
@@ -67,7 +67,7 @@ class Bridging:
         self.known.extend(part.holes[0].fill)
         _drop_replaced(part)
 
-    def _fill_between(self, part: Part, truth: History) -> None:
+    def _fill_between(self, part: Part, truth: OpHistory) -> None:
         last = part.history.first - 1
         if any(hole.is_break for hole in part.holes):
             self._give_up(part.holes[0], Missing(self.known.last + 1, None, "segments of another history follow"))
@@ -87,7 +87,7 @@ class Bridging:
             if not known:
                 self._give_up(holes[0], Missing(self._ends.first_index, last.index, _NO_SOURCE))
                 return
-            self._gather(truth := History(), last.index, last.term)
+            self._gather(truth := OpHistory(), last.index, last.term)
             self._bridge(holes[0], truth, last.index)
             reached = last.index
         if any(hole.is_break for hole in holes):
@@ -96,12 +96,13 @@ class Bridging:
             self._give_up(holes[0], Missing(reached + 1 if known else None, by_footer, "the end of the log is corrupt "
                                             "or partly written, and no source is known to have the same end"))
 
-    def _gather(self, truth: History, last: int, term: int | None) -> bool:
+    def _gather(self, truth: OpHistory, last: int, term: int | None) -> bool:
         """Add the operations up to `last` that the sources are trusted with. Returns whether any source is."""
         usable, is_trusted = [], False
         for source in self._sources():
             overlaps = list(self.known.compare(source.history))
-            if all(overlap.verdict != "forked" for overlap in overlaps):       # G3
+            # A source with other content under a known OpId has another history (G3).
+            if all(overlap.verdict != "forked" for overlap in overlaps):
                 is_member = self._has_commits and any(
                     overlap.verdict == "same" and overlap.term == term for overlap in overlaps) \
                     and all(self._writer_id not in (writer.id, writer.previous_id or None) for writer in source.writers)
@@ -110,15 +111,17 @@ class Bridging:
             has_grown = False
             for history, is_member in usable:
                 overlaps = list(truth.compare(history))
-                proven = [one.last for one in itertools.takewhile(lambda one: one.verdict == "same", overlaps)]     # G1
+                # Two copies that share an operation also share all before it (G1).
+                proven = [one.last for one in itertools.takewhile(lambda one: one.verdict == "same", overlaps)]
                 if is_member and len(proven) == len(overlaps):
-                    proven += [one.last for one in history.ranges if one.term == term]      # G2
+                    # A term has one leader, so a member's operations of that term are the same (G2).
+                    proven += [one.last for one in history.ranges if one.term == term]
                 is_trusted |= bool(proven)
                 has_grown |= bool(proven) and truth.adopt(history, min(last, max(proven)))
             if not has_grown:
                 return is_trusted
 
-    def _bridge(self, hole: Hole, truth: History, last: int, *, is_doubtful: bool = False) -> None:
+    def _bridge(self, hole: Hole, truth: OpHistory, last: int, *, is_doubtful: bool = False) -> None:
         """Fill a hole up to the index `last`, or as far as `truth` has no gap (G4)."""
         known = self.known
         overlaps = list(known.compare(truth))

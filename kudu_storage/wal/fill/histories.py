@@ -19,7 +19,7 @@ class Overlap(NamedTuple):
     term: int
 
 
-class History:
+class OpHistory:
     """Operations by index. There may be gaps."""
 
     def __init__(self, operations: Iterable[Operations] = ()) -> None:
@@ -60,13 +60,13 @@ class History:
         if first <= last:
             yield first, last
 
-    def adopt(self, other: History, last: int) -> bool:
+    def adopt(self, other: OpHistory, last: int) -> bool:
         """Take the operations up to `last` that only the other one has. Returns whether there were any."""
         new = [one for gap in self.gaps(0, last) for one in other.between(*gap)]
         self.ranges = sorted(self.ranges + new, key=lambda one: one.first)
         return bool(new)
 
-    def compare(self, other: History) -> Iterator[Overlap]:
+    def compare(self, other: OpHistory) -> Iterator[Overlap]:
         for mine in self.between(other.first, other.last) if other else ():
             for theirs in other.between(mine.first, mine.last):
                 yield from _overlaps(mine.within(theirs.first, theirs.last), theirs)
@@ -93,7 +93,7 @@ class Part:
 
     holes: list[Hole] = field(default_factory=list)
     runs: list[Run] = field(default_factory=list)
-    history: History = field(default_factory=History)
+    history: OpHistory = field(default_factory=OpHistory)
     writers: list[SegmentWriter] = field(default_factory=list)
 
 
@@ -120,7 +120,7 @@ def parts_of(drafts: Sequence[Draft]) -> list[Part]:
     return parts
 
 
-def _hole_before(item: Run | Hole, before: History) -> list[Hole]:
+def _hole_before(item: Run | Hole, before: OpHistory) -> list[Hole]:
     for one in item.operations()[:1] if isinstance(item, Run) and before else ():
         if one.first > before.last + 1 or before.term_at(one.first) == one.term:
             return [Hole()]

@@ -12,7 +12,7 @@ from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_f
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.protos import pb
-from kudu_storage.wal.fill.histories import History
+from kudu_storage.wal.fill.histories import OpHistory
 from kudu_storage.wal.fill.runs import Draft, Run, batches, reopened, scan
 from kudu_storage.wal.log_recovery import footer_bytes
 from kudu_storage.wal.log_truncation import encode_entry
@@ -108,7 +108,7 @@ def _fitting_footer(draft: Draft) -> Segment | None:
 def _read_back(draft: Draft, path: str) -> None:
     with open_segment(path) as file:
         run = scan(file, file.first_offset)
-    planned, found = History(draft.operations()), History(run.operations() if run else ())
+    planned, found = OpHistory(draft.operations()), OpHistory(run.operations() if run else ())
     same = sum(one.last - one.first + 1 for one in planned.compare(found) if one.verdict == "same")
     if (run.entries if run else 0) != draft.entries or same != sum(map(len, planned.ranges)):
         raise Contradiction("the repaired segment does not have the entries that were read for it",

@@ -17,7 +17,7 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.protos import pb
 from kudu_storage.wal.fill.bridging import Bridging
 from kudu_storage.wal.fill.copies import LogFiles
-from kudu_storage.wal.fill.histories import History, Part, joined, parts_of
+from kudu_storage.wal.fill.histories import OpHistory, Part, joined, parts_of
 from kudu_storage.wal.fill.report import Filled, KnownEnds, Missing
 from kudu_storage.wal.fill.runs import UNLIMITED, Draft, Hole, Run
 from kudu_storage.wal.fill.stitching import stitch_log
@@ -57,7 +57,7 @@ class FillPlan:
                 for one in (one for item in items if isinstance(item, Hole) for one in item.fill):
                     yield Filled(name, self._name_of(one.run.file), one.first, one.last, 0)
                 if source and (taken := Draft(draft.sequence, items)).entries:
-                    history = History(taken.operations())
+                    history = OpHistory(taken.operations())
                     yield Filled(name, source, history.first if history else None, history.last if history else None,
                                  sum(len(one) for run in taken.runs for one in run.commits()))
 
@@ -67,8 +67,8 @@ class FillPlan:
     def _name_of(self, file: Segment) -> str:
         return next(filter(None, (files.name_of(file) for files in self._sources)))
 
-    def _history(self) -> History:
-        return History(one for draft in self.drafts for one in draft.operations())
+    def _history(self) -> OpHistory:
+        return OpHistory(one for draft in self.drafts for one in draft.operations())
 
     def _read_sources(self, ends: KnownEnds) -> Iterator[Part]:
         first, history = self.drafts[0], self._history()
@@ -143,7 +143,7 @@ class FillPlan:
             while self.drafts and not (draft := self.drafts[end]).entries and (draft.items or draft.own is None):
                 self.drafts.pop(end)
 
-    def _account(self, known: History, ends: KnownEnds) -> None:
+    def _account(self, known: OpHistory, ends: KnownEnds) -> None:
         history = self._history()
         last = history.last if history else 0
         if known and known.last > last:

@@ -59,7 +59,7 @@ from kudu_storage.wal.short_runs import ARCHIVE_PATIENCE_S, OPENINGS_MAX, Anchor
 from kudu_storage.wal.tail_reader import LogFollower
 
 if TYPE_CHECKING:
-    from kudu_storage.wal.archive_port import Archive
+    from kudu_storage.wal.archive_port import ArchivePort
     from kudu_storage.wal.scrub_options import RunningScrub
     from kudu_storage.wal.shared.positions import SharedPositions
 
@@ -218,7 +218,7 @@ class WritableBackend(FileBackend):
     _finalizer: Finalizer
 
     def __init__(self, directory: LogDirectory, options: LogOptions, recovered: Recovered, reading: LogReading,
-                 mutex: threading.RLock, anchors: AnchorRegistry, archive: Archive | None,
+                 mutex: threading.RLock, anchors: AnchorRegistry, archive: ArchivePort | None,
                  positions: ConsumerPositions | SharedPositions) -> None:
         super().__init__(directory.path)
         self.directory, self.options, self._recovered = directory, options, recovered
@@ -559,7 +559,7 @@ def no_space_to_truncate(path: str, last_index: int) -> NoSpace:
                    advice="free space and truncate again")
 
 
-def omitted_archive(directory: LogDirectory) -> Archive | None:
+def omitted_archive(directory: LogDirectory) -> ArchivePort | None:
     """Return what stands in for the archive of a log that is opened without one, if it remembers any."""
     if not exists(os.path.join(directory.path, ARCHIVE_RECORD)):
         return None

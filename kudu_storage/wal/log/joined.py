@@ -27,7 +27,7 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, 
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.process_state import SILENT_S
-from kudu_storage.wal.archive_port import Archive
+from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.log.backend import WritableBackend, log_loss, no_space_to_truncate, omitted_archive
 from kudu_storage.wal.log_gc import ClosedSegments, Collector
@@ -228,7 +228,7 @@ class JoinedBackend(WritableBackend):
 
     # -- keeping and collecting ----------------------------------------------------------------------------------------
     def _collector(self) -> Collector:
-        return _Collector(self.anchors, self._files.retention, self.reading, self.directory.disk,
+        return _SharedCollector(self.anchors, self._files.retention, self.reading, self.directory.disk,
                           None if self.archive is None else self.archive.facts, self._files)
 
     def gc(self, first_kept_sequence: int | None = None) -> GcResult:
@@ -271,7 +271,7 @@ class JoinedBackend(WritableBackend):
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class _Collector(Collector):
+class _SharedCollector(Collector):
     files: SharedFiles | None = None
 
     def _advance(self, first_sequence: int, closed: ClosedSegments) -> None:
@@ -293,7 +293,7 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
     return writer
 
 
-def _archive_of(files: SharedFiles, opening: Opening, writer: SharedWriter) -> Archive | None:
+def _archive_of(files: SharedFiles, opening: Opening, writer: SharedWriter) -> ArchivePort | None:
     if files.settings.archive is None:
         return omitted_archive(files.directory)
     from kudu_storage.wal.shared.archive import SharedLogArchive
@@ -323,7 +323,7 @@ def _wait_for_queue(writer: SharedWriter, timeout_s: float | None, *, is_patient
 
 
 def _leave(pid: int, files: SharedFiles, append_thread: AppendThread, reading: SharedReading,
-           archive: Archive | None) -> None:
+           archive: ArchivePort | None) -> None:
     with contextlib.ExitStack() as stack:
         stack.callback(reading.close)
         if pid != os.getpid():      # The fork has closed the rest.

@@ -39,7 +39,7 @@ from kudu_storage.wal.segment_header import SegmentHeader
 from kudu_storage.wal.segment_writers import SegmentWriter
 
 if TYPE_CHECKING:
-    from kudu_storage.wal.archive_port import Archive
+    from kudu_storage.wal.archive_port import ArchivePort
 
 _TRUNCATION_DESCRIPTORS: Final = 4
 
@@ -203,7 +203,7 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
 
 
 def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHeader,
-                writer: LogWriter) -> Archive | None:
+                writer: LogWriter) -> ArchivePort | None:
     if options.archive is None:
         return omitted_archive(directory)
     from kudu_storage.wal.archive.log_archive import LogArchive
@@ -212,7 +212,7 @@ def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHea
                       is_synced=options.durability != OS)
 
 
-def _release(directory: LogDirectory, archive: Archive | None) -> None:
+def _release(directory: LogDirectory, archive: ArchivePort | None) -> None:
     """Archive what a closed writer has left, and unlock the directory."""
     try:
         if archive is not None:
@@ -230,7 +230,7 @@ def _close_writer(writer: LogWriter) -> None:
     writer.raise_if_lost()
 
 
-def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: Archive | None) -> None:
+def _close_quietly(writer: LogWriter, directory: LogDirectory, archive: ArchivePort | None) -> None:
     """Close a log that was left open, at interpreter exit or when it is garbage collected."""
     with uninterrupted:
         try:

@@ -65,7 +65,7 @@ _OWNER_FILES: Final = tuple(f".kudu-storage.{name}" for name in (
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class FileOutcome:
     """The outcome for one segment file: "copied", "cut" (`bytes` of it were kept), "repaired" or "left out"."""
 
     name: str
@@ -79,7 +79,7 @@ class Piece:
 class RepairReport:
     """The outcome for each input file, in log order, and the problems of the input."""
 
-    pieces: tuple[Piece, ...]
+    pieces: tuple[FileOutcome, ...]
     problems: tuple[Problem, ...]
 
     @property
@@ -112,7 +112,7 @@ class FillReport(RepairReport):
 
 
 @dataclass(frozen=True, slots=True)
-class _Plan:
+class _CopyPlan:
     """How much of a file to copy, and whether the log continues after it."""
 
     action: str
@@ -178,11 +178,11 @@ def _manifest_of(log: OfflineLog) -> LogManifest | None:
 def _copy_prefix(log: OfflineLog, out: str | os.PathLike[str], locks: contextlib.ExitStack) -> RepairReport:
     target = _prepare(log.path, out, locks)
     pieces = []
-    copied: list[tuple[SegmentCheck, _Plan]] = []
+    copied: list[tuple[SegmentCheck, _CopyPlan]] = []
     files = list(log.check())
     tablet_id = corrected_tablet_id(log.path, [file.segment for file in files if file.segment is not None])
     for file, plan in _plans(files, log):
-        piece = Piece(file.name, plan.action, plan.bytes, plan.entries, plan.reason)
+        piece = FileOutcome(file.name, plan.action, plan.bytes, plan.entries, plan.reason)
         if plan.action != "left out":
             _copy_segment(file, plan, target)
             copied.append((file, plan))
@@ -213,18 +213,18 @@ def _fill(log: OfflineLog, out: str | os.PathLike[str], sources: list[str],
         copies = [files for source in sources for files in source_files(source, own, stack)]
         target = _prepare(log.path, out, locks, sources)
         plan = FillPlan(own, copies, _recorded_ends(log), flushed_until)
-        pieces = {file.name: Piece(file.name, "left out", 0, 0, file.left_out or "") for file in log.check()}
+        pieces = {file.name: FileOutcome(file.name, "left out", 0, 0, file.left_out or "") for file in log.check()}
         for draft in plan.drafts:
             write_segment(draft, path := os.path.join(target, name := segment_name(draft.sequence)), key)
             pieces.pop(os.path.basename(draft.own.path) if draft.own else name, None)
             action = "cut" if draft.sequence == plan.cut_sequence else "copied" if is_unchanged(draft) else "repaired"
             reason = "" if draft.own is draft.model else "its header was replaced" if draft.own else "it was lost"
-            pieces[name] = Piece(name, action, os.path.getsize(path), draft.entries, reason)
+            pieces[name] = FileOutcome(name, action, os.path.getsize(path), draft.entries, reason)
         return FillReport(tuple(pieces[name] for name in sorted(pieces)), tuple(log.problems), tuple(plan.filled()),
                           tuple(plan.missing), tuple(plan.notes))
 
 
-def _plans(files: list[SegmentCheck], log: OfflineLog) -> Iterator[tuple[SegmentCheck, _Plan]]:
+def _plans(files: list[SegmentCheck], log: OfflineLog) -> Iterator[tuple[SegmentCheck, _CopyPlan]]:
     """Decide about each file of a log that has been read."""
     has_commits = any(file.tally.commits for file in log.members)
     stopped: str | None = None
@@ -232,13 +232,13 @@ def _plans(files: list[SegmentCheck], log: OfflineLog) -> Iterator[tuple[Segment
     last: OpId | None = None
     for file in files:
         if stopped is not None or file.left_out is not None or file.is_unused:
-            yield file, _Plan("left out", 0, 0, stopped or file.left_out or file.report().detail, True)
+            yield file, _CopyPlan("left out", 0, 0, stopped or file.left_out or file.report().detail, True)
             continue
         if file.segment is None:
             # Kudu skips a blank file. If it held a segment, the next one does not continue the copy.
-            plan = _Plan("left out", 0, 0, file.problems()[0].detail, file.report().status == "blank")
+            plan = _CopyPlan("left out", 0, 0, file.problems()[0].detail, file.report().status == "blank")
         elif reason := _break_before(file, previous, last):
-            plan = _Plan("left out", 0, 0, reason, False)
+            plan = _CopyPlan("left out", 0, 0, reason, False)
         else:
             plan = _plan(file, has_commits)
             previous, last = file, file.tally.last_replicate or last
@@ -262,24 +262,24 @@ def _break_before(file: SegmentCheck, previous: SegmentCheck | None, last: OpId 
     return None
 
 
-def _plan(file: SegmentCheck, has_commits: bool) -> _Plan:
+def _plan(file: SegmentCheck, has_commits: bool) -> _CopyPlan:
     """Decide how much of a segment to copy."""
     assert file.segment is not None and file.end is not None
     end, entries = file.end, file.tally.entries
     if file.tally.jumps:
         # The batch with the jump and all after it are left out: the operations before them are missing.
         before, after, offset = file.tally.jumps[0]
-        return _Plan("cut", offset, 0, f"operations {before + 1} to {after - 1} are missing in it", False)
+        return _CopyPlan("cut", offset, 0, f"operations {before + 1} to {after - 1} are missing in it", False)
     if file.lacks_footer:
         # The next segment's first index shows a lost REPLICATE, but nothing shows a lost COMMIT.
-        return _Plan("cut", end.offset, entries, "it has no footer although others follow", not has_commits)
+        return _CopyPlan("cut", end.offset, entries, "it has no footer although others follow", not has_commits)
     if end.status in ("ok", "zero_tail"):
-        return _Plan("copied", file.segment.file_size, entries, "", True)
+        return _CopyPlan("copied", file.segment.file_size, entries, "", True)
     is_complete = False
     with contextlib.suppress(OSError), file.segment.readable() as segment:      # A sector may be unreadable.
         is_complete = (end.offset == segment.end_offset and segment.closed) \
             or segment.is_corrupt_footer(end.offset, entries)
-    return _Plan("cut", end.offset, entries, end.detail, is_complete)
+    return _CopyPlan("cut", end.offset, entries, end.detail, is_complete)
 
 
 def _copy_path(file: SegmentCheck, target: str) -> str:
@@ -287,7 +287,7 @@ def _copy_path(file: SegmentCheck, target: str) -> str:
     return os.path.join(target, f"wal-{file.sequence:09d}")
 
 
-def _copy_segment(file: SegmentCheck, plan: _Plan, target: str) -> None:
+def _copy_segment(file: SegmentCheck, plan: _CopyPlan, target: str) -> None:
     assert file.segment is not None and file.end is not None
     with file.segment.readable() as segment:
         # Copy only the checked part of an unclosed segment, because a writer may still be appending.
@@ -309,7 +309,7 @@ def _correct_tablet_id(path: str, tablet_id: bytes) -> bool:
     return True
 
 
-def _add_footer(file: SegmentCheck, plan: _Plan, target: str) -> None:
+def _add_footer(file: SegmentCheck, plan: _CopyPlan, target: str) -> None:
     """Close the copy of a segment that has lost only its footer. Readers would otherwise suspect missing entries."""
     footer = footer_bytes(file.tally.entries, file.tally.min_replicate_index, file.tally.max_replicate_index)
     with open_segment(_copy_path(file, target)) as copy:

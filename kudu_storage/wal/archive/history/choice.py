@@ -8,7 +8,7 @@ from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 CHOSEN: Final = "chosen"
 
 
-class Choice(NamedTuple):
+class BranchChoice(NamedTuple):
     """`serial` orders the choices of one log. `abandoned` has the last segment of each other branch, by its name.
 
     A branch that goes on beyond that segment is a fork again.
@@ -21,6 +21,6 @@ class Choice(NamedTuple):
         return encode_checked(self._asdict())
 
 
-def parse_choice(data: bytes) -> Choice | None:
+def parse_choice(data: bytes) -> BranchChoice | None:
     """Return what the file says, or None if it is corrupt."""
-    return decode_checked(data, lambda stored: Choice(stored["serial"], stored["abandoned"]))
+    return decode_checked(data, lambda stored: BranchChoice(stored["serial"], stored["abandoned"]))

@@ -20,7 +20,7 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import Contradiction, InvalidArgument, MissingSegment, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.history.branches import Branch
-from kudu_storage.wal.archive.history.choice import CHOSEN, Choice
+from kudu_storage.wal.archive.history.choice import CHOSEN, BranchChoice
 from kudu_storage.wal.archive.history.routes import OR_SHORT_LOG, Fit, Route, problem_at, route_of
 from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
 from kudu_storage.wal.archive.layout import temporary_name
@@ -86,7 +86,7 @@ class History:
                    and time > self._took_over_at(chosen, choice, branch)
                    for chosen in self.branches if (choice := chosen.timeline.choice) is not None)
 
-    def _took_over_at(self, chosen: Branch, choice: Choice, abandoned: Branch) -> int:
+    def _took_over_at(self, chosen: Branch, choice: BranchChoice, abandoned: Branch) -> int:
         """Return until when an abandoned branch was the log. That is 0 for a drill, which began beside the log."""
         position = self.branches.index(abandoned)
         # A log that is restored onto a mount point has the directory of the one that it replaces.
@@ -107,7 +107,7 @@ class History:
                                       path=self._path, advice="choose that one, or use `replay --branch`")
         others = [branch for branch in self.branches if branch is not chosen and not self._leads_to(branch, chosen)]
         serial = max((one.timeline.choice.serial for one in self.branches if one.timeline.choice), default=0) + 1
-        choice = Choice(serial, {branch.name: branch.last for branch in others})
+        choice = BranchChoice(serial, {branch.name: branch.last for branch in others})
         parent = chosen.timeline.location.parent
         store = DirectoryStore(str(parent), Disk(), str(chosen.timeline.location)) if isinstance(parent, Path) \
             else ObjectStore(parent)
@@ -141,7 +141,8 @@ class History:
         fitting = [route for route in routes if route.fit == Fit.CONTINUES]
         if not fitting:
             return self._dead_end(routes, until)
-        if not any(route.is_of_source for route in fitting):        # F3
+        # A copy's branch must not be taken for that of the directory which was backed up (F3).
+        if not any(route.is_of_source for route in fitting):
             first = routes.index(fitting[0])
             fitting += [route for number, route in enumerate(routes) if route not in fitting
                         and (route.is_of_source or (route.fit == Fit.AFTER_GAP and number < first))]

@@ -122,7 +122,7 @@ def _fit(branch: Branch, start: LogEnd, sequence: int) -> Fit:
         is_behind = branch.last_index <= start.last.index if branch.last_index else branch.last < sequence
         return Fit.BEHIND if is_behind else Fit.AFTER_GAP
     if (outline := branch.outline(sequence)) is None or not start.sequence:
-        return Fit.CONTINUES        # branches.H3
+        return Fit.CONTINUES        # An unreadable segment fits any neighbour (branches.H3).
     if sequence == start.sequence:
         is_other = 0 != start.writer_id != outline.writer_id != 0
         return Fit.DIVERGES if is_other or _ends_earlier(branch, start) else Fit.CONTINUES
