@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -22,7 +21,7 @@ from kudu_servers.master.rules.rebuilding import Rebuilt, from_before_rebuild, m
 from kudu_servers.master.state.sys_catalog import Change, Entry, new_superblock, parse_entries, write_request
 from kudu_servers.tablet_copy.local import copy_local_tablet
 from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import now
 from kudu_storage.errors import BadFormat, InvalidArgument, NotFound, ReplicaPresent, Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, read_consensus_metadata, write_consensus_metadata
@@ -155,7 +154,7 @@ def _append(roots: ServerRoots, requests: Sequence[pb.WriteRequestPB]) -> None:
         cmeta = read_consensus_metadata(cmeta_path).message
         cmeta.current_term, cmeta.voted_for = max(cmeta.current_term, log.last.term) + 1, server_instance(roots).uuid
         write_consensus_metadata(cmeta_path, cmeta)
-        timestamp = max(scan_log(log.path).timestamp + 1, from_micros(time.time_ns() // 1000))
+        timestamp = max(scan_log(log.path).timestamp + 1, now())
         messages = [pb.ReplicateMsg(op_type="NO_OP", noop_request={}),
                     *(pb.ReplicateMsg(op_type="WRITE_OP", write_request=request) for request in requests)]
         for offset, message in enumerate(messages):

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -13,9 +12,10 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common import arguments
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.disk_errors import disk_error
+from kudu_storage.common.hybrid_time import now as now
 from kudu_storage.common.times import AGE_MAX_S, DURATION_EXAMPLES, duration_seconds
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, MissingKey, WrongType
+from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingKey, WrongType
 from kudu_storage.fs.files.key_providers import ClusterKey, KeyProvider, provider_of
 from kudu_storage.fs.files.layout import LOG_INSTANCE
 from kudu_storage.fs.files.server_keys import DirectoryKey, offered, unlock
@@ -24,11 +24,6 @@ from kudu_storage.wal.log_key import store_log_key
 AnyPath: TypeAlias = str | os.PathLike[str]
 Age: TypeAlias = float | str | timedelta
 Key: TypeAlias = bytes | KeyProvider | None     # The commands pass a provider, which may be a KMS.
-
-
-def now() -> int:
-    """Return the hybrid time of this machine's clock."""
-    return from_micros(time.time_ns() // 1000)
 
 
 def age_seconds(age: Age | None, what: str) -> float | None:
@@ -60,9 +55,7 @@ def opened(location: AnyPath, key: Key, old_keys: Sequence[bytes] = ()) -> Itera
         except OSError as error:
             if isinstance(error, KuduStorageError) or error.errno is None:
                 raise
-            failed = DiskError(f"cannot access a file: {error.strerror}", path=error.filename)
-            failed.errno = error.errno
-            raise failed from error
+            raise disk_error("cannot access a file", error, error.filename) from error
 
 
 def key_of(record: Record, scratch: Path) -> DirectoryKey | None:

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import operator
+import time
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
@@ -19,6 +20,11 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 def from_micros(micros: int, logical: int = 0) -> int:
     """The hybrid time of a wall-clock time in microseconds."""
     return (micros << LOGICAL_BITS) | logical
+
+
+def now() -> int:
+    """The hybrid time of this machine's wall clock, which may go back."""
+    return from_micros(time.time_ns() // 1000)
 
 
 def to_micros(timestamp: int) -> int:

@@ -5,7 +5,7 @@ import contextlib
 import os
 import resource
 
-from kudu_storage.errors import DiskError
+from kudu_storage.common.disk_errors import disk_error
 
 
 def is_scarce(fd: int) -> bool:
@@ -23,6 +23,4 @@ def require_descriptors(count: int, action: str, directory: str) -> None:
             for _ in range(count):
                 opened.callback(os.close, os.open(directory, os.O_RDONLY | os.O_CLOEXEC))
         except OSError as cause:
-            error = DiskError(f"cannot {action}: {cause.strerror}", path=directory)
-            error.errno = cause.errno
-            raise error from cause
+            raise disk_error(f"cannot {action}", cause, directory) from cause

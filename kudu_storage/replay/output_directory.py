@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
+from kudu_storage.common.disk_errors import disk_errors
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.file_system import contents
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS, TabletFiles, is_tablet_id, segment_sequence
 from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict, set_mode
@@ -29,6 +30,7 @@ from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.reader import list_segments
 
 _IGNORED: Final = frozenset({"lost+found", INNER_STAGING})
+_FAILURE: Final = "cannot use the output directory"
 
 
 class SourcePermissions(NamedTuple):
@@ -114,7 +116,7 @@ class OutputDirectory:
         """Durably put what was written at the path."""
         if self.is_in_place:
             return
-        with _disk_errors(self.path):
+        with disk_errors(_FAILURE, self.path):
             self.set_permissions()
             self._require_empty()
             if self._staged.is_inside:
@@ -135,7 +137,7 @@ def open_output(out: str | os.PathLike[str], allowed: SourcePermissions, disk: D
     """
     path, place, disk = Path(os.path.abspath(out)), Path(os.path.realpath(out)), Disk() if disk is None else disk
     with contextlib.ExitStack() as stack:
-        with _disk_errors(str(path)):
+        with disk_errors(_FAILURE, str(path)):
             nearest = next(above for above in (place, *place.parents) if os.path.lexists(above))
             if not is_dir(nearest):
                 raise InvalidArgument("the path is a file", path=str(nearest), advice="an empty or new directory")
@@ -152,7 +154,7 @@ def open_output(out: str | os.PathLike[str], allowed: SourcePermissions, disk: D
             yield output
         finally:
             if output.is_in_place:      # Even a failure leaves new containers.
-                with _disk_errors(str(path)):
+                with disk_errors(_FAILURE, str(path)):
                     output.set_permissions()
 
 
@@ -173,15 +175,3 @@ def _tree(directory: Path) -> Iterator[Path]:
 def _remove_if_empty(directory: str) -> None:
     with contextlib.suppress(OSError):
         os.rmdir(directory)
-
-
-@contextlib.contextmanager
-def _disk_errors(path: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        if isinstance(error, KuduStorageError):
-            raise
-        failed = DiskError(f"cannot use the output directory: {error.strerror}", path=error.filename or path)
-        failed.errno = error.errno
-        raise failed from error

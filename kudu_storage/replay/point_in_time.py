@@ -2,11 +2,10 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kudu_storage.common.hybrid_time import from_micros, time_text
+from kudu_storage.common.hybrid_time import from_micros, now, time_text
 from kudu_storage.errors import KuduStorageError, MissingOperations
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.replay.log.schema_evidence import same_columns
@@ -55,7 +54,7 @@ def require_no_backup(files: TabletFiles, archived: Continuation | None) -> None
 
 def left_out_notes(left: LeftOut, segments: Sequence[SegmentFile], archived: Continuation | None) -> Iterator[str]:
     """Name the operations that are left out, and say so if their timestamps are known to be too late."""
-    last_index, closed = left.last_index, [from_micros(time.time_ns() // 1000)]
+    last_index, closed = left.last_index, [now()]
     if archived is not None and archived.route.pieces:
         last_index = max(last_index, archived.route.branch.last_index)
         closed.append(archived.route.branch.end_timestamp)

@@ -10,13 +10,12 @@ E4  A gap is recorded before archiving goes on behind it, and only a reset remov
 from __future__ import annotations
 
 import contextlib
-import json
 import os
-import zlib
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError, KuduStorageError
+from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.fs.files.layout import ARCHIVE_GAP, ARCHIVE_RECORD, segment_name
 from kudu_storage.fs.files.permissions import Permissions, give_away
 from kudu_storage.fs.files.presence import exists, status_of
@@ -56,11 +55,8 @@ def read_record(directory: str | os.PathLike[str]) -> ArchiveRecord | None:
     """Return None if the log remembers no archive. Raises DiskError."""
     if (data := _read(directory, ARCHIVE_RECORD)) is None:
         return None
-    line = data.partition(b"\n")[0]
-    if not line or data != _with_checksum(line):
-        return _UNKNOWN     # E3
-    fields = json.loads(line)
-    return ArchiveRecord(*(fields[name] for name in ArchiveRecord._fields))
+    record = decode_checked(data, lambda fields: ArchiveRecord(*(fields[name] for name in ArchiveRecord._fields)))
+    return record or _UNKNOWN       # A corrupt record still says that the log has an archive (E3).
 
 
 def read_gap(directory: str | os.PathLike[str]) -> str | None:
@@ -83,7 +79,7 @@ def recorded_facts(directory: str | os.PathLike[str]) -> ArchiveFacts | None:
 
 def write_record(directory: str, record: ArchiveRecord, disk: Disk) -> None:
     """Durably replace the record, if possible within its one sector, which needs no space. Raises OSError."""
-    path, data = os.path.join(directory, ARCHIVE_RECORD), _with_checksum(json.dumps(record._asdict()).encode())
+    path, data = os.path.join(directory, ARCHIVE_RECORD), encode_checked(record._asdict()).ljust(_SECTOR_BYTES)
     status = status_of(path, follow_symlinks=False)
     # A copy made of hard links shares the file.
     if status is None or status.st_nlink > 1 or not status.st_size == len(data) == _SECTOR_BYTES \
@@ -114,10 +110,6 @@ def forget_archive(directory: str, disk: Disk) -> None:
                 raise
         else:
             disk.sync_dir(directory)
-
-
-def _with_checksum(line: bytes) -> bytes:
-    return (b"%s\n%08x\n" % (line, zlib.crc32(line))).ljust(_SECTOR_BYTES)
 
 
 def _read(directory: str | os.PathLike[str], name: str) -> bytes | None:

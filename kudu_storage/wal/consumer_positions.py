@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common.arguments import text
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.log_recovery import sync_file
@@ -54,9 +55,7 @@ def consumer_file(directory: str, name: str) -> NumberFile:
     try:
         return NumberFile(path)
     except OSError as cause:
-        error = DiskError(f"cannot read the consumer's position: {cause.strerror}", path=path)
-        error.errno = cause.errno
-        raise error from cause
+        raise disk_error("cannot read the consumer's position", cause, path) from cause
 
 
 def consumer_files(directory: str) -> dict[str, NumberFile]:

@@ -19,12 +19,12 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
-    KuduStorageError,
 )
 from kudu_storage.protos import pb
 from kudu_storage.wal.log_inspection import Found, Scanned, surveyed
@@ -68,14 +68,8 @@ def recover(directory: str, disk: Disk, *, tablet_id: bytes | None = None) -> Re
         InvalidArgument: The log belongs to another tablet.
         DiskError: A file operation failed.
     """
-    try:
+    with disk_errors("cannot read the log", directory):
         return _recover(directory, disk, tablet_id)
-    except OSError as error:
-        if isinstance(error, KuduStorageError):
-            raise
-        failed = DiskError(f"cannot read the log: {error.strerror}", path=error.filename or directory)
-        failed.errno = error.errno
-        raise failed from error
 
 
 def _recover(directory: str, disk: Disk, tablet_id: bytes | None) -> Recovered:

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import itertools
 import os
-import time
 from typing import Any
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.encoding.codec import compress
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import pb
@@ -53,7 +52,7 @@ def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bo
                     continue
                 _replace(segment, rest, disk)
         followed = True
-    add_truncation(directory, Truncation(from_micros(time.time_ns() // 1000), index, last_index, sequence,
+    add_truncation(directory, Truncation(now(), index, last_index, sequence,
                                          tuple(sorted(writer_ids))), disk)
 
 

@@ -24,6 +24,7 @@ from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.in_place import write_in_place
 from kudu_storage._native.wal.manifest import MANIFEST_NAME
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.presence import exists, status_of
 from kudu_storage.wal.log_warnings import warn
@@ -98,9 +99,7 @@ def read_log_manifest(directory: str | os.PathLike[str], name: str = MANIFEST_NA
     except OSError as error:
         if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
             return None
-        failed = DiskError(f"cannot read the log's manifest: {error.strerror}", path=_path(directory))
-        failed.errno = error.errno
-        raise failed from error
+        raise disk_error("cannot read the log's manifest", error, _path(directory)) from error
 
 
 def _path(directory: str | os.PathLike[str]) -> str:

@@ -2,10 +2,9 @@
 from __future__ import annotations
 
 import os
-import time
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.wal.archive.layout import DELETED, temporary_name
 from kudu_storage.wal.archive.owner import Claim
@@ -23,8 +22,7 @@ def record_deletion(log_directory: str, record: ArchiveRecord) -> bool:
     store = DirectoryStore(record.location, Disk(), os.path.join(record.location, record.timeline))
     if not Claim(store, log_directory, 0).owns(record.timeline):
         return False
-    store.replace(record.timeline, DELETED, temporary_name(DELETED, b""),
-                  encode_checked(from_micros(time.time_ns() // 1000)))
+    store.replace(record.timeline, DELETED, temporary_name(DELETED, b""), encode_checked(now()))
     store.prepare(record.timeline)
     return True
 

@@ -29,6 +29,7 @@ from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.backoff import backoff_s
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import (
     DiskError,
     InternalError,
@@ -488,8 +489,7 @@ class LogArchive(ArchivePort):
             if self.advise is not None:
                 self.advise(error)
         elif isinstance(cause, OSError):
-            error = DiskError(f"cannot archive the log: {cause.strerror}", path=cause.filename or self.options.name)
-            error.errno = cause.errno
+            error = disk_error("cannot archive the log", cause, cause.filename or self.options.name)
         else:
             error = InternalError(f"cannot archive the log: {type(cause).__name__}: {cause}", path=self.options.name)
         if self._failure is None:

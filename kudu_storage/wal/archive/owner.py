@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import os
 import posixpath
-import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.fs.files.layout import segment_sequence
 from kudu_storage.wal.archive.layout import temporary_name
@@ -44,7 +43,7 @@ class Owner(NamedTuple):
     def of(cls, log_directory: str, closed_sequence: int) -> Owner:
         """Describe a log as it is now. Raises OSError."""
         return cls(directory_id(log_directory), f"{os.uname().nodename}:{os.path.realpath(log_directory)}",
-                   from_micros(time.time_ns() // 1000), closed_sequence, read_truncations(log_directory))
+                   now(), closed_sequence, read_truncations(log_directory))
 
 
 def parse_owner(data: bytes) -> Owner | None:

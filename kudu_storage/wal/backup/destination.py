@@ -16,7 +16,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common import arguments
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, MissingKey
+from kudu_storage.common.disk_errors import disk_error
+from kudu_storage.errors import InvalidArgument, KuduStorageError, LogLocked, MissingKey
 from kudu_storage.fs.files.encryption import encrypted
 from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.server_keys import DirectoryKey, read_wrapped_key
@@ -125,9 +126,7 @@ def open_destination(path: str | os.PathLike[str], sources: Sequence[str | os.Pa
     except OSError as error:
         if isinstance(error, KuduStorageError) or error.errno is None:
             raise
-        failed = DiskError(f"cannot make the backup: {error.strerror}", path=error.filename or os.fsdecode(path))
-        failed.errno = error.errno
-        raise failed from error
+        raise disk_error("cannot make the backup", error, error.filename or os.fsdecode(path)) from error
 
 
 def _resolved(path: str | os.PathLike[str], sources: Sequence[str | os.PathLike[str]]) -> str:

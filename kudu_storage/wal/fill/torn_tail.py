@@ -9,8 +9,9 @@ from __future__ import annotations
 import contextlib
 from typing import NamedTuple
 
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, MissingOperations, Unsupported
+from kudu_storage.errors import CorruptionError, KuduStorageError, MissingOperations, Unsupported
 from kudu_storage.wal.fill.acknowledged import evidence_of, is_marked_unsynced
 from kudu_storage.wal.log_inspection import surveyed
 from kudu_storage.wal.manifest import WAY_OUT, read_log_manifest
@@ -31,14 +32,8 @@ class TornTail(NamedTuple):
 
 def torn_tail(directory: str, *, was_synced: bool) -> TornTail | None:
     """Return None unless recovery would drop operations. Raises MissingOperations if they were synced, or DiskError."""
-    try:
+    with disk_errors("cannot read the log", directory):
         return _torn_tail(directory, was_synced and not is_marked_unsynced(directory))
-    except OSError as error:
-        if isinstance(error, KuduStorageError):
-            raise
-        failed = DiskError(f"cannot read the log: {error.strerror}", path=error.filename or directory)
-        failed.errno = error.errno
-        raise failed from error
 
 
 def _torn_tail(directory: str, was_synced: bool) -> TornTail | None:

@@ -17,13 +17,13 @@ from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.truncations import Truncations
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
     Collected,
     CorruptionError,
-    DiskError,
     InvalidArgument,
     KuduStorageError,
     LogClosed,
@@ -160,9 +160,7 @@ def _take(directory: str, tablet_id: bytes | None) -> _View:
                 continue
             if not isinstance(error, OSError) or isinstance(error, KuduStorageError):
                 raise
-            failed = DiskError(f"cannot read the log: {error.strerror}", path=error.filename or directory)
-            failed.errno = error.errno
-            raise failed from error
+            raise disk_error("cannot read the log", error, error.filename or directory) from error
 
 
 class ReadOnlyBackend(FileBackend):

@@ -10,8 +10,9 @@ import os
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeAlias
 
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogClosed, NotFound
+from kudu_storage.errors import InvalidArgument, KuduStorageError, LogClosed, NotFound
 from kudu_storage.wal.scrub.reader import DiskReader
 
 
@@ -63,9 +64,7 @@ def _described(error: KuduStorageError | OSError) -> KuduStorageError:
         return error
     if isinstance(error, FileNotFoundError):
         return NotFound("the file is missing", path=error.filename)
-    described = DiskError(f"cannot read the file: {error.strerror}", path=error.filename)
-    described.errno = error.errno
-    return described
+    return disk_error("cannot read the file", error, error.filename)
 
 
 def file_identity(path: str | os.PathLike[str]) -> tuple[int, ...]:

@@ -21,6 +21,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.page import PAGE_BYTES
 from kudu_storage.background.threads import sleep
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, KuduStorageError, LogLocked, Unsupported
 from kudu_storage.fs.files.byte_locks import is_locked
@@ -97,7 +98,7 @@ class SharedFiles:
         except BaseException as error:
             self._opened.close()
             if isinstance(error, OSError) and not isinstance(error, KuduStorageError):
-                raise _disk_error("cannot share the log", error, self.path) from error
+                raise disk_error("cannot share the log", error, self.path) from error
             raise
 
     def _open_when_permitted(self) -> None:
@@ -295,7 +296,7 @@ class SharedFiles:
     def _recover(self, settings: Settings) -> None:
         """J2. After a failure, the page still says that the log needs recovery."""
         if self.directory.is_replaced():
-            raise _disk_error("cannot recover the log", OSError(errno.ESTALE, "its directory was replaced"), self.path)
+            raise disk_error("cannot recover the log", OSError(errno.ESTALE, "its directory was replaced"), self.path)
         self.page.begin_rewrite()
         tail = self.page.tail
         try:
@@ -337,7 +338,7 @@ def _reporting(what: str, path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise _disk_error(what, error, path) from error
+        raise disk_error(what, error, path) from error
 
 
 def errno_of(error: BaseException | None) -> int | None:
@@ -345,9 +346,3 @@ def errno_of(error: BaseException | None) -> int | None:
     while error is not None and not getattr(error, "errno", None):
         error = error.__cause__
     return getattr(error, "errno", None)
-
-
-def _disk_error(what: str, cause: OSError, path: str) -> DiskError:
-    error = DiskError(f"{what}: {cause.strerror}", path=path)
-    error.errno = cause.errno
-    return error

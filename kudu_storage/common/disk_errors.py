@@ -1,0 +1,25 @@
+"""Turns the operating system's errors into DiskErrors that keep their errno. Pure."""
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from kudu_storage.errors import DiskError, KuduStorageError
+
+
+def disk_error(what: str, cause: OSError, path: str | None) -> DiskError:
+    """`what` begins the message, as in "cannot read the log"."""
+    error = DiskError(f"{what}: {cause.strerror}", path=path)
+    error.errno = cause.errno
+    return error
+
+
+@contextlib.contextmanager
+def disk_errors(what: str, path: str) -> Iterator[None]:
+    """Convert an OSError of the block, unless it is already one of ours. `path` is used if it names no file."""
+    try:
+        yield
+    except OSError as error:
+        if isinstance(error, KuduStorageError):
+            raise
+        raise disk_error(what, error, error.filename or path) from error
