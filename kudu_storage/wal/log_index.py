@@ -1,4 +1,4 @@
-"""Reads, rebuilds and truncates Kudu's log index, which maps each operation to its segment and batch.
+"""Reads and truncates Kudu's log index, which maps each operation to its segment and batch.
 
 The native writer fills it while appending. The layout and rules are in docs/formats/log_index.md.
 
@@ -6,12 +6,10 @@ The index is a hint. It is never synced while the log is written, so after a cra
 refer to a replaced operation. A reader must therefore check the OpId that it finds. Invariants:
 X1  lookup() never raises because of a file's contents: a missing or short file, and an unused or invalid slot, give
     None.
-X2  A rebuilt chunk is renamed into place only when it is complete and durable. Until then the old one stays.
-X3  After rebuild(), refresh() and clear_above(), no slot refers to a replaced operation or lies beyond the log's end.
+X2  After clear_above(), no slot lies beyond the log's end.
 
-Does blocking I/O. May not touch: segments, except to read them, or the log's own list of them. Only the process that
-has the log open for writing may call rebuild(), refresh(), clear_above() and remove_below(). Afterwards, open
-descriptors of chunks are stale (IndexReader.invalidate()).
+Does blocking I/O. May not touch: segments. Only the process that has the log open for writing may call clear_above()
+and remove_below(). Afterwards, open descriptors of chunks are stale (IndexReader.invalidate()).
 """
 from __future__ import annotations
 
@@ -21,30 +19,24 @@ import errno
 import os
 import re
 import struct
-import tempfile
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from types import TracebackType
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, NotFound
+from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.encryption import MAGIC
-from kudu_storage.fs.files.replacement import sync_path
-from kudu_storage.wal.reader import Segment
 
+_SLOT: Final = struct.Struct("<qQQ")
+SLOT_BYTES: Final = _SLOT.size
 SLOTS_PER_CHUNK: Final = 1_000_000
 CHUNK_BYTES: Final = SLOTS_PER_CHUNK * SLOT_BYTES
 # A chunk is a million operations: readers that catch up and readers at the tail seldom need more than two at a time.
 _OPEN_CHUNKS_MAX: Final = 4
 _BLOCK_BYTES: Final = 4096      # Zeroing a part of a block would free nothing, and may need space.
-_TEMPORARY_INFIX: Final = ".kudutmp."           # Kudu removes files with it when it starts
 _CHUNK_NAME: Final = re.compile(r"index\.([0-9]{9,18})\Z")
-_SLOT: Final = struct.Struct("<qQQ")
 _INT64_MAX: Final = (1 << 63) - 1
 
 
@@ -181,225 +173,6 @@ def _slot(data: bytes) -> IndexSlot | None:
     return slot
 
 
-# -- rebuilding --------------------------------------------------------------------------------------------------------
-def rebuild(directory: str | os.PathLike[str], segments: Iterable[Segment]) -> int:
-    """Rebuild the chunks in `directory` from the log's segments, given in order. Returns the number of operations.
-
-    On return the chunks and their names are durable, and unneeded chunks are removed. Replaced operations get no slot.
-    Raises CorruptionError, InvalidArgument (segments out of order), NotFound or DiskError, and then the old chunks
-    stay. After a DiskError some new chunks may be in place; each is either correct or absent.
-    """
-    path = os.fspath(directory)
-    _remove_leftovers(path)
-    chunks = _NewChunks(path)
-    try:
-        _index_segments(segments, chunks)
-        chunks.put_in_place()
-    except OSError as error:
-        if isinstance(error, DiskError | NotFound):
-            raise
-        raise _disk_error("cannot rebuild the log index", error, path) from error
-    finally:
-        chunks.discard()
-    return chunks.live.count
-
-
-def refresh(directory: str | os.PathLike[str], segments: Iterable[Segment]) -> int:
-    """Write the slots of the log's newest segments into the existing chunks. Returns the number of operations indexed.
-
-    A crash may lose the most recent slots, so recovery need not read older segments. This works in place and does not
-    sync every slot; a lost one is merely missing. On return there are no slots for operations that these segments
-    replace, or above their last operation. Segments without operations change nothing. Raises as rebuild().
-    """
-    path = os.fspath(directory)
-    chunks = _ChunksInPlace(path)
-    try:
-        _index_segments(segments, chunks)
-        if chunks.live.end:
-            clear_above(path, chunks.live.end - 1)
-    except OSError as error:
-        if isinstance(error, DiskError | NotFound):
-            raise
-        raise _disk_error("cannot bring the log index up to date", error, path) from error
-    finally:
-        chunks.close()
-    return chunks.live.count
-
-
-def _index_segments(segments: Iterable[Segment], chunks: _Chunks) -> None:
-    previous: int | None = None
-    for segment in segments:
-        if previous is not None and segment.sequence <= previous:
-            raise InvalidArgument(f"segment {segment.sequence} is listed after segment {previous}", path=segment.path)
-        previous = segment.sequence
-        _index_segment(segment, chunks)
-
-
-def _index_segment(segment: Segment, chunks: _Chunks) -> None:
-    collector = SlotCollector(segment.sequence)
-    for chunk in segment.scan():
-        slots, runs = collector.take(chunk)
-        view, at = memoryview(slots), 0
-        for first, count in runs:
-            chunks.put(first, view[at:at + count * SLOT_BYTES])
-            at += count * SLOT_BYTES
-        if collector.malformed_offset is not None:
-            if segment.malformed_status(collector.malformed_offset) == "torn_tail":
-                return
-            raise BadFormat("the entry batch passes its checksum but is not a LogEntryBatchPB of REPLICATE and "
-                            "COMMIT entries", path=segment.path, segment=segment.sequence,
-                            offset=collector.malformed_offset)
-
-
-@dataclass(slots=True)
-class _Run:
-    first: int
-    end: int
-
-
-class _Live:
-    """The operations that are not replaced, as ascending, disjoint runs of indexes. An intact log has one run."""
-
-    def __init__(self) -> None:
-        self.runs: list[_Run] = []
-
-    @property
-    def end(self) -> int:
-        """One above the last operation; 0 when there is none."""
-        return self.runs[-1].end if self.runs else 0
-
-    @property
-    def count(self) -> int:
-        return sum(run.end - run.first for run in self.runs)
-
-    def cut(self, first: int) -> None:
-        """Mark the operations from `first` on as replaced."""
-        while self.runs and self.runs[-1].first >= first:
-            self.runs.pop()
-        if self.runs:
-            self.runs[-1].end = min(self.runs[-1].end, first)
-
-    def add(self, first: int, end: int) -> None:
-        """Add a run. Requires first >= self.end."""
-        if self.runs and self.runs[-1].end == first:
-            self.runs[-1].end = end
-        else:
-            self.runs.append(_Run(first, end))
-
-
-class _Chunks:
-    """Chunks that are being written. Only one is open at a time, because a log fills them in order."""
-
-    def __init__(self, directory: str) -> None:
-        self.live = _Live()
-        self._directory = directory
-        self._current: tuple[int, int] | None = None    # (chunk, descriptor)
-
-    def put(self, first: int, slots: memoryview) -> None:
-        """Write the slots of consecutive operations. An index at or below the last one replaces it and all above it."""
-        end = first + len(slots) // SLOT_BYTES
-        if first < self.live.end:
-            self._cut(first)
-        self.live.add(first, end)
-        for index, part in _by_chunk(first, slots):
-            _write_all(self._open(chunk_of(index)), part, slot_offset(index))
-
-    def close(self) -> None:
-        if self._current is not None:
-            descriptor = self._current[1]
-            self._current = None
-            os.close(descriptor)
-
-    def _open(self, chunk: int) -> int:
-        if self._current is None or self._current[0] != chunk:
-            self.close()
-            self._current = (chunk, self._open_file(chunk))
-        return self._current[1]
-
-    def _cut(self, first: int) -> None:
-        """Remove all slots from `first` on."""
-        raise NotImplementedError
-
-    def _open_file(self, chunk: int) -> int:
-        """Return a descriptor of the chunk, creating the file if necessary."""
-        raise NotImplementedError
-
-
-class _ChunksInPlace(_Chunks):
-    """The log's own chunks."""
-
-    def _cut(self, first: int) -> None:
-        self.live.cut(first)
-        self.close()
-        clear_above(self._directory, first - 1)
-
-    def _open_file(self, chunk: int) -> int:
-        path = os.path.join(self._directory, chunk_name(chunk))
-        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-
-
-class _NewChunks(_Chunks):
-    """Chunks that are built under temporary names."""
-
-    def __init__(self, directory: str) -> None:
-        super().__init__(directory)
-        self._paths: dict[int, str] = {}            # chunk -> temporary file
-
-    def put_in_place(self) -> None:
-        """Durably rename the new chunks into place, and remove the directory's other chunks."""
-        self.close()
-        for chunk in sorted(self._paths):
-            with _opened(self._paths[chunk]) as descriptor:
-                os.fsync(descriptor)
-        unneeded = [chunk for chunk in list_chunks(self._directory) if chunk not in self._paths]
-        for chunk in sorted(self._paths):
-            os.rename(self._paths[chunk], os.path.join(self._directory, chunk_name(chunk)))
-            del self._paths[chunk]
-        for chunk in unneeded:
-            os.unlink(os.path.join(self._directory, chunk_name(chunk)))
-        sync_path(self._directory)
-
-    def discard(self) -> None:
-        """Remove what was not put in place."""
-        self.close()
-        for path in self._paths.values():
-            with contextlib.suppress(OSError):
-                os.unlink(path)
-        self._paths.clear()
-
-    def _cut(self, first: int) -> None:
-        self.live.cut(first)
-        self.close()
-        for chunk in [c for c in self._paths if c > chunk_of(first)]:
-            os.unlink(self._paths[chunk])
-            del self._paths[chunk]
-        if chunk_of(first) in self._paths:
-            os.ftruncate(self._open(chunk_of(first)), slot_offset(first))
-
-    def _open_file(self, chunk: int) -> int:
-        if chunk in self._paths:
-            return os.open(self._paths[chunk], os.O_RDWR | os.O_CLOEXEC)
-        descriptor, self._paths[chunk] = tempfile.mkstemp(prefix=chunk_name(chunk) + _TEMPORARY_INFIX,
-                                                          dir=self._directory)
-        return descriptor
-
-
-def _by_chunk(first: int, slots: memoryview) -> Iterator[tuple[int, memoryview]]:
-    """Split the slots at chunk boundaries, and yield (first index, slots) for each part."""
-    while slots:
-        room = CHUNK_BYTES - slot_offset(first)
-        yield first, slots[:room]
-        slots = slots[room:]
-        first += room // SLOT_BYTES
-
-
-def _write_all(descriptor: int, data: memoryview, offset: int) -> None:
-    while data:
-        written = os.pwrite(descriptor, data, offset)
-        data = data[written:]
-        offset += written
-
-
 # -- cutting -----------------------------------------------------------------------------------------------------------
 def clear_above(directory: str | os.PathLike[str], index: int, disk: Disk | None = None) -> None:
     """Durably remove all slots above `index`, after the log was truncated.
@@ -431,8 +204,8 @@ def remove_encrypted(directory: str, disk: Disk) -> None:
     """Remove the chunks that Kudu has encrypted. Ours never are, because slots are overwritten. Raises DiskError."""
     for path in (os.path.join(directory, chunk_name(chunk)) for chunk in list_chunks(directory)):
         try:
-            with _opened(path) as descriptor:
-                is_encrypted = os.pread(descriptor, len(MAGIC), 0) == MAGIC
+            with open(path, "r+b", buffering=0) as file:
+                is_encrypted = os.pread(file.fileno(), len(MAGIC), 0) == MAGIC
         except OSError as error:
             raise _disk_error("cannot read the log index", error, path) from error
         if is_encrypted:
@@ -478,15 +251,6 @@ def _free_front(path: str, end_offset: int, disk: Disk) -> None:
 
 
 # -- files -------------------------------------------------------------------------------------------------------------
-@contextlib.contextmanager
-def _opened(path: str) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
-
-
 def _names(directory: str) -> list[str]:
     try:
         return os.listdir(directory)
@@ -494,14 +258,6 @@ def _names(directory: str) -> list[str]:
         raise NotFound("the log directory does not exist", path=directory) from error
     except OSError as error:
         raise _disk_error("cannot list the log directory", error, directory) from error
-
-
-def _remove_leftovers(directory: str) -> None:
-    """Remove the temporary chunks of a rebuild that a crash interrupted."""
-    for name in _names(directory):
-        if name.startswith("index.") and _TEMPORARY_INFIX in name:
-            with contextlib.suppress(OSError):
-                os.unlink(os.path.join(directory, name))
 
 
 def _disk_error(what: str, error: OSError, path: str) -> DiskError:

@@ -5,13 +5,11 @@ G1  Segments are removed only from the front, in order, so the remaining log has
 G2  The active segment is never removed, nor one with the last durable operation or a later one: after a restart the log
     must still know its end.
 G3  A segment with an operation at or above an anchor is never removed, whatever the limits.
-G4  A lagging reader retains a segment only while it and all later ones are at most `segments_max` segments and
-    `lag_bytes_max` bytes. (Kudu's log_max_segments_to_retain also limits retention for peers, not for anchors.)
-G5  A retained segment lists all its reasons, not just the first. A removed one has none.
-G6  If the log has an archive, a segment that is not in it yet is never removed, nor any while it has a gap.
+G4  A retained segment lists all its reasons, not just the first. A removed one has none.
+G5  If the log has an archive, a segment that is not in it yet is never removed, nor any while it has a gap.
 
 Kudu's rules are in consensus/log.cc (GetPrefixSizeToGC). Anchors and the last durable index correspond to its retention
-index for durability, and lagging readers to its retention index for peers.
+index for durability. A replica retains operations for its lagging peers with anchors too.
 """
 from __future__ import annotations
 
@@ -25,7 +23,7 @@ from kudu_storage.common.times import duration_seconds, utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
 
-ReasonKind = Literal["open", "durable", "anchor", "peer", "minimum", "age", "archive", "order"]
+ReasonKind = Literal["open", "durable", "anchor", "minimum", "age", "archive", "order"]
 _REASONS_NAMED: Final = 5       # in one line; a segment can have thousands
 
 
@@ -36,7 +34,7 @@ class RetentionPolicy:
     Attributes:
         segments_min: The number of newest segments to retain, including the active one (Kudu's
             log_min_segments_to_retain).
-        segments_max: The most segments to retain for lagging readers (Kudu's log_max_segments_to_retain).
+        segments_max: An upper bound for `segments_min`. It never overrides an anchor, a consumer or `seconds_min`.
         seconds_min: The minimum time to retain a segment after it was closed, in seconds or as text such as "12h".
     """
 
@@ -88,7 +86,7 @@ class Reason:
     """Why a segment is retained.
 
     Attributes:
-        holder: The anchor's owner, the reader's name, or the rule that applies.
+        holder: The anchor's owner, or the rule that applies.
         index: The first operation that the holder needs, if any.
         since: For an anchor, when it took that index, in seconds since 1970.
         detail: Any further explanation.
@@ -185,7 +183,6 @@ class GcResult:
 
 
 def plan_gc(segments: Sequence[SegmentFacts], *, anchors: Sequence[AnchorInfo] = (),
-            lagging_readers: Sequence[tuple[str, int]] = (), lag_bytes_max: int | None = None,
             durable_index: int, now_micros: int, policy: RetentionPolicy | None = None,
             archive: ArchiveFacts | None = None) -> GcPlan:
     """Decide which segments to remove. Raises InvalidArgument.
@@ -193,13 +190,10 @@ def plan_gc(segments: Sequence[SegmentFacts], *, anchors: Sequence[AnchorInfo] =
     Args:
         segments: All segments of the log, by sequence number.
         anchors: All held anchors (AnchorRegistry.holders()).
-        lagging_readers: The name and next index of each reader or peer that is served from the log while it stays
-            within the limits. The preceding operation is retained too, because requests to a peer include its id.
         durable_index: The last durable operation, or a replica's last committed one. It and all later ones are
             retained.
     """
-    rules = _Rules(segments, anchors, lagging_readers, lag_bytes_max, durable_index, now_micros,
-                   policy or RetentionPolicy())
+    rules = _Rules(segments, anchors, durable_index, now_micros, policy or RetentionPolicy())
     own = [_archive_reasons(segment, archive) + rules.reasons_of(position) for position, segment in enumerate(segments)]
     first_kept = next((position for position, reasons in enumerate(own) if reasons), len(segments))
     keep = [KeptSegment(segment.sequence, tuple(own[position]) + _order_of(segments, first_kept, position))
@@ -238,23 +232,17 @@ def _order_of(segments: Sequence[SegmentFacts], first_kept: int, position: int) 
 class _Rules:
     """The retention rules, with the values that are computed once for all segments."""
 
-    def __init__(self, segments: Sequence[SegmentFacts], anchors: Sequence[AnchorInfo],
-                 lagging_readers: Sequence[tuple[str, int]], lag_bytes_max: int | None, durable_index: int,
+    def __init__(self, segments: Sequence[SegmentFacts], anchors: Sequence[AnchorInfo], durable_index: int,
                  now_micros: int, policy: RetentionPolicy) -> None:
         _check_segments(segments)
         self.segments = segments
         self.policy = policy
-        self.lag_bytes_max = lag_bytes_max
         self.durable_index = durable_index
         self.now_micros = now_micros
         ordered = sorted(anchors, key=lambda anchor: anchor.index)
         self.anchor_indexes = [anchor.index for anchor in ordered]
         # Shared by all segments that they hold: a log can have thousands of anchors.
         self.anchor_reasons = [Reason("anchor", a.owner, a.index, a.since, f"of kind {a.kind}") for a in ordered]
-        readers = sorted(lagging_readers, key=lambda reader: reader[1])
-        self.reader_indexes = [next_index - 1 for _, next_index in readers]
-        self.reader_reasons = [Reason("peer", name, next_index) for name, next_index in readers]
-        self.bytes_from = _suffix_sums([segment.bytes for segment in segments])
         self.closed_at = _closed_at_the_latest(segments)
 
     def reasons_of(self, position: int) -> list[Reason]:
@@ -264,25 +252,13 @@ class _Rules:
         if segment.is_open:
             reasons.append(Reason("open", "the writer", detail="it is being written"))
         if segment.last_index is not None:
-            reasons += self._index_reasons(segment.last_index, position)
+            if segment.last_index >= self.durable_index:
+                reasons.append(Reason("durable", "recovery", self.durable_index, detail="where the log ends"))
+            reasons += self.anchor_reasons[:bisect_right(self.anchor_indexes, segment.last_index)]
         if len(self.segments) - position <= self.policy.segments_min:
             newest = "segment stays" if self.policy.segments_min == 1 else f"{self.policy.segments_min} segments stay"
             reasons.append(Reason("minimum", "the policy", detail=f"the newest {newest}"))
         return reasons + self._age_reasons(position)
-
-    def _index_reasons(self, last_index: int, position: int) -> list[Reason]:
-        reasons: list[Reason] = []
-        if last_index >= self.durable_index:
-            reasons.append(Reason("durable", "recovery", self.durable_index, detail="where the log ends"))
-        reasons += self.anchor_reasons[:bisect_right(self.anchor_indexes, last_index)]
-        if self._within_lag_bounds(position):
-            reasons += self.reader_reasons[:bisect_right(self.reader_indexes, last_index)]
-        return reasons
-
-    def _within_lag_bounds(self, position: int) -> bool:
-        if len(self.segments) - position > self.policy.segments_max:
-            return False
-        return self.lag_bytes_max is None or self.bytes_from[position] <= self.lag_bytes_max
 
     def _age_reasons(self, position: int) -> list[Reason]:
         seconds = self.policy.seconds_min
@@ -303,10 +279,6 @@ def _check_segments(segments: Sequence[SegmentFacts]) -> None:
             raise InvalidArgument(f"segment {after.sequence} is listed after segment {before.sequence}")
         if before.is_open:
             raise InvalidArgument(f"segment {before.sequence} is open, and segment {after.sequence} follows it")
-
-
-def _suffix_sums(sizes: Sequence[int]) -> list[int]:
-    return list(itertools.accumulate(reversed(sizes)))[::-1]
 
 
 def _closed_at_the_latest(segments: Sequence[SegmentFacts]) -> list[int | None]:

@@ -9,13 +9,12 @@ from typing import Any
 import pytest
 from support.wal import wal_format as spec
 from support.wal.crafted_log import CraftedLog
+from support.wal.index_model import write_index
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage.errors import MissingOperations, NotYetWritten
 from kudu_storage.protos import message_class
-from kudu_storage.wal.log_index import rebuild
-from kudu_storage.wal.reader import open_segment
 
 # How the entries lie in the file: one a batch, three a batch, all in one.
 GROUPINGS = {"alone": 1, "threes": 3, "together": 1000}
@@ -84,7 +83,7 @@ def test_readers_stop_at_a_hole_and_report_its_position(grouping: str, codec: sp
     path = write_segment(tmp_path, 1, [entry(1, i) for i in (1, 2, 3, 4, 7, 8, 9)], grouping=GROUPINGS[grouping],
                          codec=codec)
     if index_files:
-        rebuild(tmp_path, [open_segment(path)])
+        write_index(tmp_path)
     with Log.open(tmp_path) as log:
         for start in (1, 3, 4):
             given, error = read_until_error(READERS[reader](log, start))

@@ -1,4 +1,4 @@
-"""The dense index: chunks of real servers, rebuilt ones against them and a model, cuts, and all that can be wrong."""
+"""The dense index: chunks of real servers, ours against a model of them, cuts, and all that can be wrong."""
 from __future__ import annotations
 
 import contextlib
@@ -11,36 +11,28 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
-from support.effort import tries
 from support.fixtures import fixtures_root
 from support.wal import wal_format as spec
-from support.wal.random_log import random_log
+from support.wal.index_model import Slots, put_slot, slots_of, write_index
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.index import SLOT_BYTES, SlotCollector
-from kudu_storage.errors import BadChecksum, BadFormat, DiskError, InvalidArgument, NotFound
+from kudu_storage.common.opid import OpId
+from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.protos import message_class
-from kudu_storage.wal import log_index
 from kudu_storage.wal.log_index import (
-    CHUNK_BYTES,
+    SLOT_BYTES,
     SLOTS_PER_CHUNK,
     IndexReader,
     IndexSlot,
     chunk_name,
     clear_above,
     list_chunks,
-    rebuild,
-    refresh,
     remove_below,
 )
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 
 REPLAY = Path(__file__).resolve().parents[2] / "golden" / "replay"
-Slots = dict[int, tuple[int, int, int]]
-OpIds = list[tuple[int, int]]
 
 
 # -- logs to index -----------------------------------------------------------------------------------------------------
@@ -66,37 +58,17 @@ def header(sequence: int) -> Any:
 
 def write_log(directory: Path, segments: list[list[list[Any]]], *, codec: spec.Codec = spec.Codec.LZ4) -> Slots:
     """Segments of batches of entries, numbered from 1, all but the last one closed; the slots they must give."""
-    slots: Slots = {}
     for sequence, batches in enumerate(segments, start=1):
         footer = spec.footer_of(batches) if sequence < len(segments) else None
         data = spec.build_segment(header(sequence), batches, codec, footer=footer)
         (directory / f"wal-{sequence:09d}").write_bytes(data)
-        slots = apply(slots, data)
-    return slots
-
-
-def apply(slots: Slots, data: bytes) -> Slots:
-    """The model: protobuf reads each batch of the segment, and an operation voids all from its index on."""
-    segment = spec.parse_segment(data)
-    batches, _ = spec.read_batches(data, segment)
-    for batch in batches:
-        for entry in message_class("kudu.log.LogEntryBatchPB").FromString(batch.data).entry:  # type: ignore[attr-defined]
-            if entry.type == 1:
-                at = entry.replicate.id
-                slots = {index: slot for index, slot in slots.items() if index < at.index}
-                slots[at.index] = (at.term, segment.header.sequence_number, batch.offset)
-    return slots
+    return slots_of(directory)
 
 
 @contextlib.contextmanager
 def opened(directory: Path) -> Iterator[list[Segment]]:
     with contextlib.ExitStack() as stack:
         yield [stack.enter_context(open_segment(file.path)) for file in list_segments(directory)]
-
-
-def rebuild_from(directory: Path, target: Path | None = None) -> int:
-    with opened(directory) as segments:
-        return rebuild(target or directory, segments)
 
 
 def chunk_slots(path: Path) -> Slots:
@@ -145,19 +117,17 @@ def case_name(directory: Path) -> str:
 
 
 @pytest.mark.parametrize("directory", real_directories(), ids=case_name)
-def test_a_rebuilt_index_equals_the_one_that_kudu_wrote(directory: Path, tmp_path: Path) -> None:
+def test_the_model_gives_the_index_that_kudu_wrote(directory: Path) -> None:
     """Slot by slot, for operations that the segments still hold: of the stored chunks only the unused end is cut off.
 
     A server's chunk can have two kinds of slots beyond ours: those of operations whose segments were collected (a chunk
     is removed only as a whole; s16 has some), and, where a log ends below operations that were replaced, those above
-    its end, which nobody clears (no stored log ends so; test_a_replaced_operation_and_all_above_it_leave_no_slot).
+    its end, which nobody clears (no stored log ends so).
     """
-    count = rebuild_from(directory, tmp_path)
-    ours, theirs = all_slots(tmp_path), chunk_slots(directory / "index.000000000")
+    ours, theirs = slots_of(directory), chunk_slots(directory / "index.000000000")
     first_kept = min(ours)
     collected = {index: slot for index, slot in theirs.items() if index < first_kept}
     assert ours == {index: slot for index, slot in theirs.items() if index >= first_kept}
-    assert count == len(ours)
     first_segment = min(file.sequence or 0 for file in list_segments(directory))
     assert all(sequence < first_segment for _, sequence, _ in collected.values())
     assert bool(collected) == ("s16" in str(directory))
@@ -178,263 +148,16 @@ def test_the_reader_finds_every_slot_of_a_real_chunk_and_the_batch_it_names() ->
         assert reader.lookup(SLOTS_PER_CHUNK) is None
 
 
-# -- rebuilding --------------------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("codec", list(spec.Codec))
-def test_all_operations_of_a_batch_have_the_offset_of_the_batch(tmp_path: Path, codec: spec.Codec) -> None:
-    batches = [[replicate(1, 1), replicate(1, 2), replicate(1, 3)], [commit(1, 1)], [replicate(1, 4)]]
-    expected = write_log(tmp_path, [batches], codec=codec)
-    assert rebuild_from(tmp_path) == 4
-    found = all_slots(tmp_path)
-    assert found == expected
-    assert len({found[index] for index in (1, 2, 3)}) == 1 and found[4][2] > found[1][2]
-
-
-def test_a_chunk_ends_with_its_last_slot(tmp_path: Path) -> None:
-    write_log(tmp_path, [ops((1, 1))])
-    rebuild_from(tmp_path)
-    assert (tmp_path / chunk_name(0)).stat().st_size == 2 * SLOT_BYTES
-
-
-def test_a_replaced_operation_and_all_above_it_leave_no_slot(tmp_path: Path) -> None:
-    log = [ops((1, 1), (1, 2), (1, 3), (1, 4), (1, 5)), ops((2, 3), (2, 4))]
-    expected = write_log(tmp_path, log)
-    assert rebuild_from(tmp_path) == 4
-    assert all_slots(tmp_path) == expected
-    with IndexReader(tmp_path) as reader:
-        assert [reader.lookup(i) and reader.lookup(i)[:2] for i in range(6)] == [  # type: ignore[index]
-            None, (1, 1), (1, 1), (2, 2), (2, 2), None]
-
-
-def test_operations_fill_one_chunk_after_the_other(tmp_path: Path) -> None:
-    first = SLOTS_PER_CHUNK - 3
-    one_batch = [replicate(1, first + n) for n in range(6)]
-    expected = write_log(tmp_path, [[one_batch], ops((1, first + 6))])
-    assert rebuild_from(tmp_path) == 7
-    assert list_chunks(tmp_path) == [0, 1]
-    assert all_slots(tmp_path) == expected
-    with IndexReader(tmp_path) as reader:
-        for index, slot in expected.items():
-            assert reader.lookup(index) == IndexSlot(*slot)
-
-
-def test_operations_replaced_back_into_the_chunk_before_leave_no_chunk_behind(tmp_path: Path) -> None:
-    edge = SLOTS_PER_CHUNK
-    expected = write_log(tmp_path, [ops(*[(1, edge + n) for n in range(-3, 3)], (2, edge - 1))])
-    (tmp_path / chunk_name(7)).write_bytes(b"\1" * 100)       # of an older life of this log
-    assert rebuild_from(tmp_path) == 3
-    assert all_slots(tmp_path) == expected
-    assert sorted(p.name for p in tmp_path.iterdir()) == ["index.000000000", "wal-000000001"]
-
-
-def test_a_log_without_operations_has_no_chunk(tmp_path: Path) -> None:
-    write_log(tmp_path, [[[commit(1, 1)]]])
-    (tmp_path / chunk_name(0)).write_bytes(bytes(48))
-    assert rebuild_from(tmp_path) == 0
-    assert list_chunks(tmp_path) == []
-
-
-def test_index_zero_has_no_slot(tmp_path: Path) -> None:
-    write_log(tmp_path, [[[replicate(0, 0)], [replicate(1, 1)]]])
-    assert rebuild_from(tmp_path) == 1
-    assert set(all_slots(tmp_path)) == {1}
-
-
-def test_a_torn_tail_ends_the_index_where_the_log_ends(tmp_path: Path) -> None:
-    expected = write_log(tmp_path, [ops((1, 1), (1, 2), (1, 3))])
-    path = tmp_path / "wal-000000001"
-    path.write_bytes(path.read_bytes()[:-1])
-    assert rebuild_from(tmp_path) == 2
-    assert all_slots(tmp_path) == {index: expected[index] for index in (1, 2)}
-
-
-def test_a_rebuild_that_meets_corruption_fails_and_keeps_the_old_chunks(tmp_path: Path) -> None:
-    expected = write_log(tmp_path, [ops((1, 1), (1, 2), (1, 3)), ops((1, 4))])
-    rebuild_from(tmp_path)
-    path = tmp_path / "wal-000000001"
-    data = bytearray(path.read_bytes())
-    data[expected[2][2] + 18] ^= 1
-    path.write_bytes(data)
-    before = sorted(p.name for p in tmp_path.iterdir())
-    with pytest.raises(BadChecksum):
-        rebuild_from(tmp_path)
-    assert all_slots(tmp_path) == expected
-    assert sorted(p.name for p in tmp_path.iterdir()) == before
-
-
-def malformed_log(directory: Path, *, closed: bool) -> int:
-    """Operation 1, then a batch that passes its checksum and is a REPLICATE and nonsense; the offset of that one."""
-    bad = message_class("kudu.log.LogEntryBatchPB")(entry=[replicate(1, 2)]).SerializeToString() + b"\x0a\x7f"  # type: ignore[call-arg]
-    data = spec.build_segment(header(1), ops((1, 1)), spec.Codec.NONE)
-    offset = len(data)
-    data += spec.build_entry(bad, spec.Codec.NONE)
-    if closed:
-        data += spec.build_footer(spec.footer_of(ops((1, 1))))
-    (directory / "wal-000000001").write_bytes(data)
-    return offset
-
-
-def test_a_malformed_batch_is_an_error_in_a_closed_segment(tmp_path: Path) -> None:
-    offset = malformed_log(tmp_path, closed=True)
-    with pytest.raises(BadFormat) as caught:
-        rebuild_from(tmp_path)
-    assert caught.value.offset == offset and list_chunks(tmp_path) == []
-
-
-def test_a_malformed_batch_ends_an_open_segment_as_in_kudu(tmp_path: Path) -> None:
-    malformed_log(tmp_path, closed=False)
-    assert rebuild_from(tmp_path) == 1
-    assert set(all_slots(tmp_path)) == {1}
-
-
-def test_nothing_is_indexed_after_a_malformed_batch(tmp_path: Path) -> None:
-    malformed_log(tmp_path, closed=True)
-    with opened(tmp_path) as (segment,):
-        chunk = segment.scanner().next_chunk()
-        assert chunk is not None
-        collector = SlotCollector(9)
-        slots, runs = collector.take(chunk)
-        assert struct.unpack("<qQQ", slots)[:2] == (1, 9) and runs == [(1, 1)]
-        with pytest.raises(InvalidArgument):
-            collector.take(chunk)
-    with pytest.raises(InvalidArgument):
-        SlotCollector(-1)
-
-
-def test_segments_out_of_order_are_refused(tmp_path: Path) -> None:
-    write_log(tmp_path, [ops((1, 1)), ops((1, 2))])
-    with opened(tmp_path) as segments, pytest.raises(InvalidArgument, match="listed after"):
-        rebuild(tmp_path, reversed(segments))
-    assert list_chunks(tmp_path) == []
-
-
-def test_leftovers_of_a_rebuild_that_a_crash_ended_are_removed(tmp_path: Path) -> None:
-    write_log(tmp_path, [ops((1, 1))])
-    (tmp_path / "index.000000003.kudutmp.abc123").write_bytes(b"x")
-    (tmp_path / ".kudutmp.newsegmentabc").write_bytes(b"x")       # the writer's
-    rebuild_from(tmp_path)
-    assert sorted(p.name for p in tmp_path.iterdir()) == [".kudutmp.newsegmentabc", "index.000000000", "wal-000000001"]
-
-
-@pytest.mark.parametrize("call", ["pwrite", "fsync", "rename"])
-def test_a_failing_disk_is_a_disk_error_and_leaves_no_partial_chunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                                    call: str) -> None:
-    expected = write_log(tmp_path, [ops((1, 1), (1, 2))])
-    rebuild_from(tmp_path)
-    before = sorted(p.name for p in tmp_path.iterdir())
-
-    def fail(*_: object) -> None:
-        raise OSError(28, "No space left on device")
-
-    with monkeypatch.context() as patch:
-        patch.setattr(log_index.os, call, fail)
-        with pytest.raises(DiskError, match="No space left"):
-            rebuild_from(tmp_path)
-    assert sorted(p.name for p in tmp_path.iterdir()) == before
-    assert all_slots(tmp_path) == expected
-
-
-def test_a_chunk_is_synced_before_its_rename_and_the_directory_after(tmp_path: Path,
-                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
-    write_log(tmp_path, [ops((1, SLOTS_PER_CHUNK - 1), (1, SLOTS_PER_CHUNK))])
-    calls: list[str] = []
-    fsync, rename, sync_path = os.fsync, os.rename, log_index.sync_path
-    monkeypatch.setattr(log_index.os, "fsync", lambda fd: (calls.append("sync"), fsync(fd)))
-    monkeypatch.setattr(log_index.os, "rename", lambda a, b: (calls.append("rename"), rename(a, b)))
-    monkeypatch.setattr(log_index, "sync_path", lambda path: (calls.append("folder"), sync_path(path)))
-    rebuild_from(tmp_path)
-    assert calls == ["sync", "sync", "rename", "rename", "folder", "sync"]     # the last one is the directory's own
-
-
-@pytest.mark.slow
-@settings(max_examples=tries(25), deadline=None)
-@given(st.integers(0, 10_000))
-def test_any_log_gives_the_slots_that_protobuf_and_the_slow_reader_give(tmp_path_factory: pytest.TempPathFactory,
-                                                                        seed: int) -> None:
-    directory, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
-    for number, data in enumerate(log.segments, start=1):
-        (directory / f"wal-{number:09d}").write_bytes(data)
-        expected = apply(expected, data)
-    assert rebuild_from(directory) == len(expected)
-    assert all_slots(directory) == expected
-    assert max(expected) == log.last_opid.index
-
-
-@settings(max_examples=tries(60), deadline=None)
-@given(st.lists(st.lists(st.tuples(st.integers(-6, 6), st.integers(1, 4)), min_size=1, max_size=5), max_size=6))
-def test_jumps_across_a_chunk_boundary_give_the_slots_of_the_model(tmp_path_factory: pytest.TempPathFactory,
-                                                                   log: list[list[tuple[int, int]]]) -> None:
-    directory = tmp_path_factory.mktemp("log")
-    segments = [[[replicate(term, SLOTS_PER_CHUNK + start + n) for n in range(length)]
-                 for term, (start, length) in enumerate(batches, start=1)] for batches in log]
-    expected = write_log(directory, segments) if segments else {}
-    assert rebuild_from(directory) == len(expected)
-    assert all_slots(directory) == expected
-    assert list_chunks(directory) == sorted({index // SLOTS_PER_CHUNK for index in expected})
-
-
-# -- the newest segments only ------------------------------------------------------------------------------------------
-def refresh_from(directory: Path, first: int) -> int:
-    with opened(directory) as segments:
-        return refresh(directory, [segment for segment in segments if segment.sequence >= first])
-
-
-def test_refreshing_writes_the_slots_of_the_newest_segments_into_existing_chunks(tmp_path: Path) -> None:
-    expected = write_log(tmp_path, [ops((1, 1), (1, 2)), ops((1, 3)), ops((1, 4))])
-    rebuild_from(tmp_path)
-    clear_above(tmp_path, 2)
-    inode = (tmp_path / chunk_name(0)).stat().st_ino
-    assert refresh_from(tmp_path, 2) == 2
-    assert all_slots(tmp_path) == expected
-    assert (tmp_path / chunk_name(0)).stat().st_ino == inode
-
-
-def test_refreshing_makes_missing_chunks_of_the_right_size_and_leaves_older_operations_unknown(tmp_path: Path) -> None:
-    edge = SLOTS_PER_CHUNK
-    expected = write_log(tmp_path, [ops((1, edge - 2)), ops((1, edge - 1), (1, edge))])
-    assert refresh_from(tmp_path, 2) == 2
-    assert all_slots(tmp_path) == {index: slot for index, slot in expected.items() if slot[1] == 2}
-    assert [(tmp_path / chunk_name(chunk)).stat().st_size for chunk in (0, 1)] == [CHUNK_BYTES, SLOT_BYTES]
-
-
-def test_refreshing_clears_what_the_newest_segments_replaced_and_what_is_above_their_end(tmp_path: Path) -> None:
-    edge = SLOTS_PER_CHUNK
-    older = ops(*[(1, edge + n) for n in range(-4, 3)])
-    expected = write_log(tmp_path, [older, ops((2, edge - 2), (2, edge - 1), (3, edge - 2))])
-    with opened(tmp_path) as segments:
-        rebuild(tmp_path, segments[:1])
-    assert refresh_from(tmp_path, 2) == 1
-    assert all_slots(tmp_path) == expected
-    assert list_chunks(tmp_path) == [0]
-
-
-def test_refreshing_from_segments_without_operations_changes_nothing(tmp_path: Path) -> None:
-    expected = write_log(tmp_path, [ops((1, 1)), [[commit(1, 1)]]])
-    rebuild_from(tmp_path)
-    assert refresh_from(tmp_path, 2) == 0
-    assert all_slots(tmp_path) == expected
-
-
-@settings(max_examples=tries(25), deadline=None)
-@given(st.integers(0, 10_000), st.integers(0, 8))
-def test_an_index_of_the_older_segments_refreshed_from_the_newer_ones_is_the_whole_index(
-        tmp_path_factory: pytest.TempPathFactory, seed: int, older: int) -> None:
-    directory, log, expected = tmp_path_factory.mktemp("log"), random_log(seed), {}
-    for number, data in enumerate(log.segments, start=1):
-        (directory / f"wal-{number:09d}").write_bytes(data)
-        expected = apply(expected, data)
-    with opened(directory) as segments:
-        rebuild(directory, segments[:older])
-        refresh(directory, segments[older:])
-    assert all_slots(directory) == expected
+@pytest.mark.parametrize("before", [0, SLOTS_PER_CHUNK - 20])
+def test_the_writer_fills_the_index_as_the_model_does(tmp_path: Path, before: int) -> None:
+    with Log.open(tmp_path, create=True, begin=OpId(1, before) if before else None, segment_size="16KiB",
+                  compression="none") as log:
+        for count in range(1, 10):
+            log.append_many([bytes(1000)] * count).wait()
+    assert all_slots(tmp_path) == slots_of(tmp_path) and len(all_slots(tmp_path)) == 45
 
 
 # -- reading what is not right -----------------------------------------------------------------------------------------
-def put_slot(path: Path, slot: int, fields: tuple[int, int, int]) -> None:
-    with open(path, "r+b" if path.exists() else "w+b") as file:
-        file.seek(slot * SLOT_BYTES)
-        file.write(struct.pack("<qQQ", *fields))
-
-
 def test_lookups_in_missing_short_or_empty_chunks_find_nothing(tmp_path: Path) -> None:
     put_slot(tmp_path / chunk_name(0), 5, (1, 1, 99))
     (tmp_path / chunk_name(1)).write_bytes(b"")
@@ -533,7 +256,7 @@ def test_only_the_names_that_kudu_gives_are_chunks(tmp_path: Path, name: str) ->
 @pytest.mark.parametrize("index", [0, 1, 4, 5, 6])
 def test_truncation_clears_the_slots_above_it_and_keeps_those_below(tmp_path: Path, index: int) -> None:
     expected = write_log(tmp_path, [ops(*[(1, n) for n in range(1, 6)])])
-    rebuild_from(tmp_path)
+    write_index(tmp_path)
     clear_above(tmp_path, index)
     assert all_slots(tmp_path) == {i: slot for i, slot in expected.items() if i <= index}
     assert (tmp_path / chunk_name(0)).stat().st_size == (min(index, 5) + 1) * SLOT_BYTES
@@ -543,7 +266,7 @@ def test_truncation_clears_the_slots_above_it_and_keeps_those_below(tmp_path: Pa
 def test_truncation_removes_the_chunks_entirely_above_it(tmp_path: Path, below: int) -> None:
     edge = SLOTS_PER_CHUNK
     expected = write_log(tmp_path, [[[replicate(1, edge + n) for n in range(-2, 3)], [replicate(1, 3 * edge)]]])
-    rebuild_from(tmp_path)
+    write_index(tmp_path)
     assert list_chunks(tmp_path) == [0, 1, 3]
     index = edge - below
     clear_above(tmp_path, index)
@@ -560,7 +283,7 @@ def test_truncation_does_not_extend_a_chunk(tmp_path: Path) -> None:
 
 def test_a_reader_sees_a_truncation_immediately(tmp_path: Path) -> None:
     write_log(tmp_path, [ops((1, 1), (1, 2))])
-    rebuild_from(tmp_path)
+    write_index(tmp_path)
     with IndexReader(tmp_path) as reader:
         assert reader.lookup(2) is not None
         clear_above(tmp_path, 1)
@@ -640,7 +363,6 @@ def test_a_log_truncates_and_collects_its_index_through_its_injected_disk(tmp_pa
 
 def test_a_missing_directory_is_named_in_the_error(tmp_path: Path) -> None:
     nowhere = tmp_path / "nowhere"
-    for call in (lambda: clear_above(nowhere, 1), lambda: remove_below(nowhere, 1), lambda: rebuild(nowhere, []),
-                 lambda: list_chunks(nowhere)):
+    for call in (lambda: clear_above(nowhere, 1), lambda: remove_below(nowhere, 1), lambda: list_chunks(nowhere)):
         with pytest.raises(NotFound, match="nowhere"):
             call()

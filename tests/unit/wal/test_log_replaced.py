@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.effort import tries
 from support.wal import wal_format as spec
+from support.wal.index_model import write_index
 from support.wal.random_log import random_log
 from support.wal.typed_entries import commit, live_operations, opid_of, replicate
 
@@ -17,7 +18,6 @@ from kudu_storage import Log
 from kudu_storage._native.wal.entry import parse_batch
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, Collected, InvalidArgument, NotYetWritten
-from kudu_storage.wal.log_index import rebuild
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.tools.verify import verify
 
@@ -81,7 +81,7 @@ def test_random_histories_read_as_in_the_reference_reader(seed: int, index_files
         (tmp_path / f"wal-{number:09d}").write_bytes(data)
     paths = sorted(tmp_path.glob("wal-*"))
     if index_files == "rebuilt":
-        rebuild(tmp_path, [open_segment(path) for path in paths])
+        write_index(tmp_path)
     elif index_files == "of what was replaced":
         (tmp_path / "index.000000000").write_bytes(first_slots(paths))
     elif index_files == "garbage":

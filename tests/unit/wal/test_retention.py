@@ -29,11 +29,10 @@ def anchor(index: int, owner: str = "rowset 3") -> AnchorInfo:
     return AnchorInfo(index, owner, "rowset", 1_699_999_000.0)
 
 
-def plan(segments: list[SegmentFacts], *, anchors: list[AnchorInfo] | None = None,
-         readers: list[tuple[str, int]] | None = None, lag_bytes_max: int | None = None, durable: int | None = None,
+def plan(segments: list[SegmentFacts], *, anchors: list[AnchorInfo] | None = None, durable: int | None = None,
          policy: RetentionPolicy | None = None) -> GcPlan:
     last = max((s.last_index for s in segments if s.last_index is not None), default=0)
-    return plan_gc(segments, anchors=anchors or [], lagging_readers=readers or [], lag_bytes_max=lag_bytes_max,
+    return plan_gc(segments, anchors=anchors or [],
                    durable_index=last if durable is None else durable, now_micros=NOW, policy=policy)
 
 
@@ -66,27 +65,11 @@ def test_anchors_override_the_maximum_segment_count() -> None:
 
 
 def test_a_segment_names_every_holder_not_only_the_first() -> None:
-    made = plan(log(4), anchors=[anchor(25, "late"), anchor(12, "early")], readers=[("peer-b", 13)])
+    made = plan(log(4), anchors=[anchor(25, "late"), anchor(12, "early"), anchor(13, "peer-b")])
     first = made.keep[0]
     assert first.sequence == 1
-    assert [(r.kind, r.holder, r.index) for r in first.reasons] == [("anchor", "early", 12), ("peer", "peer-b", 13)]
-    assert [r.holder for r in made.keep[1].reasons] == ["early", "late", "peer-b", "wal-000000001"]
-
-
-def test_a_lagging_peer_keeps_what_it_needs_and_the_operation_before() -> None:
-    assert plan(log(5), readers=[("peer-b", 31)]).remove == (1, 2)
-    assert plan(log(5), readers=[("peer-b", 30)]).remove == (1,)        # it is told what operation 30 follows: 29
-
-
-def test_log_is_not_retained_for_a_peer_beyond_the_maximum_segment_count() -> None:
-    made = plan(log(6), readers=[("dead", 1)], policy=RetentionPolicy(segments_max=3))
-    assert made.remove == (1, 2, 3)
-    assert made.blocked_by == "peer: dead, needs operations from 1 on"
-
-
-def test_log_is_not_retained_for_a_peer_beyond_the_maximum_lag_in_bytes() -> None:
-    assert plan(log(6), readers=[("dead", 1)], lag_bytes_max=250).remove == (1, 2, 3, 4)
-    assert plan(log(6), readers=[("dead", 1)], lag_bytes_max=300).remove == (1, 2, 3)
+    assert [(r.kind, r.holder, r.index) for r in first.reasons] == [("anchor", "early", 12), ("anchor", "peer-b", 13)]
+    assert [r.holder for r in made.keep[1].reasons] == ["early", "peer-b", "late", "wal-000000001"]
 
 
 def test_the_newest_segments_stay_up_to_the_minimum() -> None:
@@ -206,8 +189,6 @@ ARGUMENTS = st.fixed_dictionaries({
     "segments": any_log(),
     "anchors": st.lists(st.builds(AnchorInfo, INDEXES, st.sampled_from("abc"), st.just("rowset"), st.just(0.0)),
                         max_size=3),
-    "lagging_readers": st.lists(st.tuples(st.sampled_from("pqr"), INDEXES), max_size=3),
-    "lag_bytes_max": st.none() | st.integers(0, 40),
     "durable_index": INDEXES,
     "now_micros": st.just(NOW),
     "policy": st.builds(lambda low, more, seconds: RetentionPolicy(low, low + more, seconds), st.integers(1, 4),
@@ -218,19 +199,15 @@ ARGUMENTS = st.fixed_dictionaries({
 class Model:
     """The definition, slowly: a prefix may go when each of its segments may, given what would be left from it on."""
 
-    def __init__(self, segments: list[SegmentFacts], anchors: list[AnchorInfo], lagging_readers: list[tuple[str, int]],
-                 lag_bytes_max: int | None, durable_index: int, now_micros: int, policy: RetentionPolicy) -> None:
-        self.segments, self.anchors, self.readers, self.policy = segments, anchors, lagging_readers, policy
-        self.lag_bytes_max, self.durable_index, self.now = lag_bytes_max, durable_index, now_micros
+    def __init__(self, segments: list[SegmentFacts], anchors: list[AnchorInfo],
+                 durable_index: int, now_micros: int, policy: RetentionPolicy) -> None:
+        self.segments, self.anchors, self.policy = segments, anchors, policy
+        self.durable_index, self.now = durable_index, now_micros
 
     def needed_by(self, at: int) -> set[tuple[str, str]]:
         segment, rest = self.segments[at], self.segments[at:]
         last = -1 if segment.last_index is None else segment.last_index
         found = {("anchor", a.owner) for a in self.anchors if 0 <= a.index <= last}
-        in_bounds = len(rest) <= self.policy.segments_max and (
-            self.lag_bytes_max is None or sum(s.bytes for s in rest) <= self.lag_bytes_max)
-        if last >= 0 and in_bounds:
-            found |= {("peer", name) for name, index in self.readers if index - 1 <= last}
         if segment.is_open:
             found.add(("open", "the writer"))
         if 0 <= last >= self.durable_index:
