@@ -6,7 +6,6 @@ its own.
 from __future__ import annotations
 
 import os
-import secrets
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import MissingKey
@@ -43,4 +42,4 @@ def key_of_locked_log(directory: str, provider: KeyProvider | None, disk: Disk) 
 
 def store_log_key(directory: str, key: WrappedKey, disk: Disk) -> None:
     """Durably write a log's own instance file. Raises DiskError."""
-    write_instance(os.path.join(directory, LOG_INSTANCE), Instance(secrets.token_hex(16), "log", key), disk=disk)
+    write_instance(os.path.join(directory, LOG_INSTANCE), Instance(os.urandom(16).hex(), "log", key), disk=disk)

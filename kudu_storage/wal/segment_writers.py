@@ -6,7 +6,7 @@ Segments that Kudu or a release before 0.5.0 wrote have no writer, and fit any n
 """
 from __future__ import annotations
 
-import secrets
+import os
 import struct
 from typing import NamedTuple
 
@@ -24,7 +24,7 @@ class SegmentWriter(NamedTuple):
     @classmethod
     def after(cls, sequence: int, previous: SegmentWriter | None) -> SegmentWriter:
         """Return a new writer that continues a log after the segment `sequence`, which `previous` wrote."""
-        return cls(secrets.randbits(64) or 1, sequence + 1, 0 if previous is None else previous.id)
+        return cls(int.from_bytes(os.urandom(8)) or 1, sequence + 1, 0 if previous is None else previous.id)
 
     @property
     def _checksum(self) -> int:

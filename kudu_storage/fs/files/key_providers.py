@@ -1,7 +1,7 @@
 """Key providers, which protect a server key with a key that is not in its directories. Opens nothing."""
 from __future__ import annotations
 
-import secrets
+import os
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
@@ -40,7 +40,7 @@ class DefaultProvider:
     """Kudu's provider for tests, which stores each byte of the server key XORed with 42."""
 
     def generate(self) -> WrappedKey:
-        return WrappedKey(secrets.token_bytes(16), secrets.token_bytes(16), DEFAULT_VERSION)
+        return WrappedKey(os.urandom(16), os.urandom(16), DEFAULT_VERSION)
 
     def unwrap(self, wrapped: WrappedKey) -> bytes | None:
         return bytes(byte ^ 42 for byte in wrapped.material) if wrapped.version == DEFAULT_VERSION else None
@@ -61,7 +61,7 @@ class ClusterKey:
                                   advice=f"secrets.token_bytes({CLUSTER_KEY_BYTES}) for a new key")
 
     def generate(self) -> WrappedKey:
-        return WrappedKey(wrap_key(self.secret, secrets.token_bytes(CLUSTER_KEY_BYTES)), b"", CLUSTER_KEY_VERSION)
+        return WrappedKey(wrap_key(self.secret, os.urandom(CLUSTER_KEY_BYTES)), b"", CLUSTER_KEY_VERSION)
 
     def unwrap(self, wrapped: WrappedKey) -> bytes | None:
         return unwrap_key(self.secret, wrapped.material) if wrapped.version == CLUSTER_KEY_VERSION else None

@@ -4,12 +4,11 @@
 read_only.py implement it. The hot paths are native (core.pyx writes, segment.pyx reads). A Log is thread-safe. Nothing
 is acknowledged before it is as durable as `durability` requires.
 
-This package imports what a first append does not need where that is used, because every program pays for the import.
+Sharing, archives, backups, the scrub and asyncio are imported where they are used, so that other programs start faster.
 """
 from __future__ import annotations
 
 import os
-import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import TracebackType
@@ -43,6 +42,7 @@ from kudu_storage.wal.consumer import Consumer
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log.local import LocalBackend
+from kudu_storage.wal.log.read_only import ReadOnlyBackend
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
 from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
 from kudu_storage.wal.log_index import remove_encrypted
@@ -161,8 +161,6 @@ class Log(LogAppender):
                                     when_full=when_full, archive=archive, archive_timeout=archive_timeout,
                                     scrub=check_scrub(scrub, scrub_rate, read_only=read_only))
         if read_only:
-            from kudu_storage.wal.log.read_only import ReadOnlyBackend
-
             check_types(tablet_id=(tablet_id, str))
             unlock_log(place, provider)
             return ReadOnlyLog(ReadOnlyBackend(place, None if tablet_id is None else tablet_id.encode()))
@@ -189,7 +187,7 @@ class Log(LogAppender):
                 remove_encrypted(place, disk)
             recovered = begun_behind(begin, place, recovered)
             header = SegmentHeader(
-                recovered.tablet_id or (tablet_id or secrets.token_hex(16)).encode(), options.codec,
+                recovered.tablet_id or (tablet_id or os.urandom(16).hex()).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema,
                 SegmentWriter.after(recovered.sequence, recovered.writer))
             return cls(LocalBackend(directory, options, header, recovered))
