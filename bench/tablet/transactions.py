@@ -43,7 +43,7 @@ class Ours:
                 t.insert((key, 0, "a new row"))
 
     def floor(self, keys: list[int]) -> None:
-        leader, kind = self.tablet._leader, int(RowOp.INSERT)
+        leader, kind = self.tablet._backend.leader, int(RowOp.INSERT)
         batch, stage = leader.new_batch(), leader.resolver.begin(None).stage
         for key in keys:
             stage(batch, kind, (key, 0, "a new row"), None)

@@ -287,7 +287,7 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
 def check_rows(file: Path, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                tablet: str | None, format: str | None, errors: int, quiet: bool, **how: object) -> None:
     """Show how a FILE of rows would be parsed for a tablet's schema, and which rows are invalid. Writes nothing."""
-    from kudu_storage.embedded.which_tablet import choose
+    from kudu_storage.embedded.backends.which_tablet import choose
 
     options = read_options(how, errors_max=errors)
     files = choose(find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir), tablet, None)

@@ -24,7 +24,6 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
-from kudu_storage.table.row_writes import RowEncoding
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -57,7 +56,7 @@ def required_timeout(timeout: Duration | None, what: str) -> float:
 
 
 @unlisted("client", "info")
-class OpenTable(RowEncoding):
+class OpenTable:
     """A table's metadata at the time it was opened."""
 
     _row_class = PartialRow     # Programs for the asyncio client may rely on its truncation of values.

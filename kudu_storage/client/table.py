@@ -17,11 +17,11 @@ from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record, UntruncatedRow
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.methods import TableReads, TableWrites, with_defaults
+from kudu_storage.table.methods import BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writes import NewOperations, Operations, Outcomes, RowWrites
+from kudu_storage.table.row_writes import Operations, Outcomes, TableBase
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from kudu_storage.table.result import Row
 
 
-@with_defaults(RowWrites, TableReads, TableWrites, timeout=30.0, on_error="collect")
-class Table(OpenTable, TableReads[Scanner], TableWrites, NewOperations[WriteOperation], Scannable):
+@with_defaults(TableBase, BlockingTable, timeout=30.0, on_error="collect")
+class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
     `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID

@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best
 from kudu_storage.directories.tables import CatalogTable
-from kudu_storage.embedded.view import FixedRows
+from kudu_storage.embedded.backends.view import FixedRows
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.protos import pb

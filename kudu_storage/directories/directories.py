@@ -34,7 +34,7 @@ from kudu_storage.directories.scan_source import CurrentSource, LazyTablet, Tabl
 from kudu_storage.directories.servers import Server, find_servers
 from kudu_storage.directories.table import DirectoryTable
 from kudu_storage.directories.tables import layout_by_catalog, layout_by_replicas, newest
-from kudu_storage.embedded.view import SharedBlocks
+from kudu_storage.embedded.backends.view import SharedBlocks
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
 from kudu_storage.process.forks import PerProcess

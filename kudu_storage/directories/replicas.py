@@ -21,7 +21,7 @@ from kudu_storage.common.majority import is_majority
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.directories.servers import Server
-from kudu_storage.embedded.view import FixedRows, SharedBlocks, take_rows
+from kudu_storage.embedded.backends.view import FixedRows, SharedBlocks, take_rows
 from kudu_storage.errors import BlankSegment, KuduStorageError, NotFound
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, superblocks_in

@@ -22,7 +22,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best, replica_stamp
 from kudu_storage.directories.tables import Part, TableLayout
-from kudu_storage.embedded.view import FixedRows
+from kudu_storage.embedded.backends.view import FixedRows
 from kudu_storage.errors import KuduStorageError, NotFound, ViewOutdated
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema

@@ -4,10 +4,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, Self, TypeVar
 
+from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import close_in_thread
@@ -18,8 +19,8 @@ from kudu_storage.common.time_limits import is_given_up, require_wanted
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.aio_transaction import AsyncTransaction
-from kudu_storage.embedded.read_api import column_of
-from kudu_storage.embedded.tablet import Tablet
+from kudu_storage.embedded.backends.options import DEFAULT, given_options
+from kudu_storage.embedded.tablet import Tablet, column_of
 from kudu_storage.errors import WaitTimeout, WrongType
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import PerProcess
@@ -39,11 +40,13 @@ from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import WriteQueue
 from kudu_storage.tablet.scans.scanner import ScanRequest, ScanSettings
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, enclosing_transaction, require_outside_block
+from kudu_storage.wal.retention import RetentionPolicy
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
     from kudu_storage.table.protocols import AsyncTableProtocol
 
+_Path = str | os.PathLike[str]
 _Batch = TypeVar("_Batch")
 # A batch, or None at the end, and an ordered scan's position after it.
 _Step = tuple[_Batch | None, ScanPosition | None]
@@ -56,13 +59,13 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
     """
 
     def __init__(self, tablet: Tablet, threads: Threads) -> None:
-        super().__init__(tablet._scan_opener(), None)
+        super().__init__(tablet._backend.scan_opener(), None)
         self._tablet, self._threads = tablet, threads
 
     async def count(self) -> int:
         """Return the number of rows."""
         tablet, request = self._tablet, self._request()
-        return await self._threads.read(lambda: tablet._scan_opener().open_scan(request).count())
+        return await self._threads.read(lambda: tablet._backend.scan_opener().open_scan(request).count())
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Batch]) -> _Batches[_Batch]:
         return _Batches(_steps(self._tablet, self._request(), made_of), self._threads, self._new_progress())
@@ -73,7 +76,7 @@ class AsyncScanner(ScanSettings, AsyncScanReads):
 
 
 def _steps(tablet: Tablet, request: ScanRequest, made_of: Callable[[ColumnBlock], _Batch]) -> Iterator[_Step[_Batch]]:
-    opener, wanted = tablet._scan_opener(), request.wanted
+    opener, wanted = tablet._backend.scan_opener(), request.wanted
     if not wanted.ordered:
         yield from ((made_of(block), None) for block in iter(opener.open_scan(request).reading().take, None))
         return
@@ -141,9 +144,23 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         self._threads = PerProcess(Threads)
 
     @classmethod
-    def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, **options: Any) -> _Opening:
+    def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
+             table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
+             disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
+             allow_added_columns: bool = False,
+             key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
+             ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
+             history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
+             rowset_size: int | str = DEFAULT, max_cell_size: int | str = DEFAULT, max_key_size: int | str = DEFAULT,
+             segment_size: int | str = DEFAULT, compression: str = DEFAULT, queue_size: int | str = DEFAULT,
+             cache_size: int | str = DEFAULT, retention: RetentionPolicy | None = DEFAULT,
+             archive: _Path | None = DEFAULT, archive_timeout: Duration | None = DEFAULT,
+             scrub: Duration | None = DEFAULT, scrub_rate: int | str | None = DEFAULT, **unknown: Never) -> _Opening:
         """Open a tablet, for `async with` or `await`. The arguments and errors are those of `Tablet.open()`."""
-        return _Opening(cls, path, lambda: Tablet.open(path, tablet_id, **options))
+        return _Opening(cls, path, functools.partial(
+            Tablet.open, path, tablet_id, create=create, table_name=table_name, fs_data_dirs=fs_data_dirs,
+            fs_metadata_dir=fs_metadata_dir, disk=disk, read_only=read_only, shared=shared, timeout=timeout,
+            allow_added_columns=allow_added_columns, **given_options(locals(), unknown)))
 
     async def close(self, *, timeout: Duration | None = None) -> None:
         """Complete the writes that this event loop has queued, and close the tablet. It is closed even if cancelled.
@@ -181,12 +198,12 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
     @property
     def name(self) -> str:
         """The name of the tablet's table."""
-        return self.blocking._known_name
+        return self.blocking._backend.known_name
 
     @property
     def schema(self) -> Schema:
         """The tablet's schema. In a shared tablet, it may lack a change that another process has just made."""
-        return self.blocking._write_schema
+        return self.blocking._backend.known_schema
 
     def __getitem__(self, column: str | int) -> Column:
         """Return a column for building predicates, as in `table["id"] >= 1`."""
@@ -245,7 +262,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         Other writes within it, also of tasks that it starts, raise CalledWithin. A cancellation writes nothing, unless
         it comes during the commit at the block's end: then everything or nothing is written.
         """
-        return AsyncTransaction(self, seconds(timeout))
+        return AsyncTransaction(self, self.blocking.transaction(), self._threads, seconds(timeout))
 
     def _write_queue(self) -> WriteQueue:
         if OPEN_TRANSACTIONS:

@@ -7,18 +7,19 @@ import copy
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.background.blocking import withdrawable
+from kudu_storage.embedded.aio_threads import Threads
+from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
+from kudu_storage.process.forks import PerProcess
+from kudu_storage.table.async_methods import AsyncTableMethods
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.writes.open_transactions import AsyncBlock
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.aio import AsyncTablet
 
 _T = TypeVar("_T")
 _BEGIN_S_MIN: Final = 0.25      # Even without another writer, the thread and the owner need some time.
@@ -30,16 +31,19 @@ class AsyncTransaction:
     Its writes are made in the order of their calls. One that is rejected or cancelled aborts the transaction.
     """
 
-    def __init__(self, table: AsyncTablet, timeout_s: float | None) -> None:
+    def __init__(self, table: AsyncTableMethods[Any], transaction: Transaction, threads: PerProcess[Threads],
+                 timeout_s: float | None) -> None:
         self._table, self._timeout_s = table, timeout_s
-        self._transaction = table.blocking.transaction()
+        self._transaction = transaction
+        self._threads = threads
         self._thread = futures.ThreadPoolExecutor(1, "kudu-storage transaction")
         self._writes: set[asyncio.Future[Any]] = set()      # those that are in progress or were cancelled
         self._is_open = False
 
     def __getitem__(self, column: str | int) -> Column:
         """Return a column for building predicates."""
-        return self._table[column]
+        found: Column = self._table[column]
+        return found
 
     async def get(self, key: Any) -> Row | None:
         """Return the row with this primary key as the transaction's writes leave it, or None."""
@@ -112,7 +116,7 @@ class AsyncTransaction:
         async def begin() -> None:
             if timeout_s is not None:
                 self._transaction._timeout = max(timeout_s - (loop.time() - began), 0)
-            await self._table._threads.get().write(self._transaction.__enter__, timeout_s, executor=self._thread)
+            await self._threads.get().write(self._transaction.__enter__, timeout_s, executor=self._thread)
 
         loop, timeout_s = asyncio.get_running_loop(), self._timeout_s
         began = loop.time()

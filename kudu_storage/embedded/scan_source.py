@@ -4,7 +4,7 @@ from __future__ import annotations
 import functools
 import os
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.query.source import ReadPoint, Source, Target
@@ -13,8 +13,7 @@ from kudu_storage.table.rankings import Ranking
 from kudu_storage.table.trial import Destination
 
 if TYPE_CHECKING:
-    from kudu_storage.embedded.read_api import TabletReading
-    from kudu_storage.embedded.tablet import Tablet
+    from kudu_storage.embedded.ports import PublicTablet
     from kudu_storage.query.ddl import DdlResult, Listing, Statement
     from kudu_storage.tablet.scans.scanner import Scanner
 
@@ -24,7 +23,7 @@ _THREADS_MAX: Final = 8
 class TabletSource:
     """Implements query.source.Source. The first scan of a query reads all operations applied so far."""
 
-    def __init__(self, tablet: TabletReading) -> None:
+    def __init__(self, tablet: PublicTablet) -> None:
         self._tablet = tablet
         self.schema, self.origin, self.table_id = tablet.schema, tablet, tablet.tablet_id
 
@@ -64,25 +63,25 @@ class TabletSource:
         return [self]
 
     def estimate_rows(self) -> int:
-        return self._tablet._estimate_rows()
+        return self._tablet._backend.estimate_rows()
 
 
 class TabletCatalog:
     """Implements query.source.WritableCatalog, with the tablet as its only table."""
 
-    def __init__(self, tablet: TabletReading) -> None:
+    def __init__(self, tablet: PublicTablet) -> None:
         self._tablet = tablet
 
     def names(self) -> Sequence[str]:
         return [self._tablet.table_name]
 
     def open(self, name: str) -> Source:
-        return self._tablet._scan_source()
+        return TabletSource(self._tablet)
 
     def open_for_writing(self, name: str) -> Target:
-        tablet = cast("Tablet", self._tablet)
+        tablet = self._tablet
         return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"),
-                      lambda op: Destination(op, tablet._writer().new_batch().cell_bytes_max))
+                      lambda op: Destination(op, tablet._backend.writer().new_batch().cell_bytes_max))
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
         from kudu_storage.embedded.sql_ddl import run_ddl

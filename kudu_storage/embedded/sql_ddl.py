@@ -1,7 +1,7 @@
 """Executes DDL statements on an embedded tablet, which can alter its columns and show its definition."""
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage.errors import NotFound, Unsupported
 from kudu_storage.fs.superblock import read_superblock
@@ -13,8 +13,7 @@ from kudu_storage.query.ddl.table_text import create_table_text
 from kudu_storage.query.ddl.time_zones import Evaluator
 
 if TYPE_CHECKING:
-    from kudu_storage.embedded.read_api import TabletReading
-    from kudu_storage.embedded.tablet import Tablet
+    from kudu_storage.embedded.ports import PublicTablet
 
 _NO_RANGES: Final = "an embedded tablet has no range partitions"
 # The reason and the advice for each statement that needs a cluster.
@@ -33,7 +32,7 @@ _REFUSALS: Final[dict[type[ddl.Statement], tuple[str, str | None]]] = {
 }
 
 
-def run_ddl(tablet: TabletReading, statement: ddl.Statement, time_zone: str = "UTC") -> ddl.DdlResult | ddl.Listing:
+def run_ddl(tablet: PublicTablet, statement: ddl.Statement, time_zone: str = "UTC") -> ddl.DdlResult | ddl.Listing:
     """Execute a statement. Raises Unsupported if it needs a cluster, NotFound, and the errors of Tablet.alter()."""
     is_own = find_name(statement.table, [tablet.table_name]) is not None
     if not is_own and not isinstance(statement, ddl.CreateTable):
@@ -43,7 +42,7 @@ def run_ddl(tablet: TabletReading, statement: ddl.Statement, time_zone: str = "U
     if isinstance(statement, ddl.ShowCreateTable):
         return ddl.DdlResult((create_table_text(tablet.table_name, tablet.schema),), "result")
     if isinstance(statement, ddl.ShowPartitions):       # a tablet in a server's directory may be one of several
-        path = tablet._roots.tablet(tablet.tablet_id).superblock_path
+        path = tablet._backend.roots.tablet(tablet.tablet_id).superblock_path
         assert path is not None
         return partition_listing([(read_superblock(path).partition, None, 1)])
     if isinstance(statement, ddl.DescribeFormatted):
@@ -51,7 +50,7 @@ def run_ddl(tablet: TabletReading, statement: ddl.Statement, time_zone: str = "U
     if not isinstance(statement, ddl.ColumnStatement):
         reason, advice = _REFUSALS[type(statement)]
         raise Unsupported(reason, advice=advice)
-    alterer = cast("Tablet", tablet).new_table_alterer()
+    alterer = tablet.new_table_alterer()
     result = record_changes(alterer, statement, tablet.schema, Evaluator(time_zone))
     if result.has_changed:
         alterer.alter()

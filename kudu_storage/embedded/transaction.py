@@ -6,11 +6,12 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.background.threads import start_thread
+from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
@@ -18,27 +19,15 @@ from kudu_storage.table.conditions import INCREMENT, Condition, expectation, inc
 from kudu_storage.table.operations import Record, WriteOperation, schema_of
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult
-from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 
 if TYPE_CHECKING:
-    from kudu_storage.embedded.tablet import Tablet
+    from kudu_storage.embedded.ports import PublicTablet
 
 # Looking up an enum's member for each row is slow.
 _INSERT: Final = RowOp.INSERT
 _UPSERT: Final = RowOp.UPSERT
 _T = TypeVar("_T")
-
-
-class Staging(Protocol):
-    """The methods of StagedWrite that a transaction uses."""
-
-    def begin(self, timeout: float | None) -> Schema: ...
-    def stage(self, kind: int, values: Sequence[Any], condition: Condition | None) -> dict[str, Any] | None: ...
-    def get(self, key: Any) -> Row | None: ...
-    def scan(self, wanted: Wanted) -> ScanResult: ...
-    def commit(self) -> None: ...
-    def close(self) -> None: ...
 
 
 class Transaction(GuardedBlock):
@@ -55,8 +44,9 @@ class Transaction(GuardedBlock):
     _is_used = False
     _aborted_by: str | None = None
 
-    def __init__(self, tablet: Tablet, timeout: float | None) -> None:
+    def __init__(self, tablet: PublicTablet, backend: WritableTabletBackend, timeout: float | None) -> None:
         self._tablet = tablet
+        self._backend = backend
         self._timeout = timeout
         self._lock = StepLock("a transaction's method")
 
@@ -129,7 +119,7 @@ class Transaction(GuardedBlock):
     def _begin(self) -> None:
         tablet = self._tablet
         require_no_transaction(tablet.tablet_id)
-        staging = tablet._new_staging()
+        staging = self._backend.new_staging()
         self._reference = weakref.ref(self, functools.partial(_abort_dropped, staging))
         self._staging = staging
         OPEN_TRANSACTIONS[self._reference] = self._block or threading.current_thread(), tablet.tablet_id
@@ -182,10 +172,3 @@ def _abort_dropped(staging: Staging, reference: weakref.ref[Transaction]) -> Non
         start_thread(staging.close)
     warnings.warn("a transaction was garbage collected before the end of its with block, and wrote nothing",
                   ResourceWarning, stacklevel=1)
-
-
-def abort_transactions(tablet: Tablet) -> None:
-    """Abort the transactions that were begun through this object, because it is being closed."""
-    for reference in OPEN_TRANSACTIONS.copy():
-        if (transaction := reference()) is not None and transaction._tablet is tablet:
-            transaction._abort("the tablet's close()")

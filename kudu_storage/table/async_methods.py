@@ -15,7 +15,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
-from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, Scans, arrow_operation, checked_report, summary
+from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, arrow_operation, checked_report, summary
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
@@ -24,7 +24,7 @@ from kudu_storage.table.protocols import AsyncScannerProtocol
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult, objects_of, pandas_frame, polars_frame, rows_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import RowWrites
+from kudu_storage.table.row_writes import TableBase
 from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
@@ -151,8 +151,12 @@ class AsyncScanReads:
             return pandas_frame(result, dtype_backend, index, coerce_float)
 
 
-class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
-    """Each call queues its row at once, so rows are written in the order of the calls, and share requests."""
+class AsyncTableMethods(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str, Any]]]):
+    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
+
+    All writes take effect in the order of their calls, with the exceptions that write_queue.py names. A call
+    queues its row at once, so concurrent rows share requests.
+    """
 
     def _write_queue(self) -> WriteQueue:
         raise NotImplementedError
@@ -163,13 +167,6 @@ class AsyncRowWrites(RowWrites[Awaitable[None], Awaitable[dict[str, Any]]]):
     def atomic_batch(self, *, timeout: Duration | None = None) -> AsyncAtomicBatch:
         """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
         return AsyncAtomicBatch(self, lambda operations: self._write_queue().write_alone(operations, seconds(timeout)))
-
-
-class AsyncTableMethods(AsyncRowWrites, Scans[_Scanner]):
-    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
-
-    All writes take effect in the order of their calls, with the exceptions that write_queue.py names.
-    """
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:
         raise NotImplementedError

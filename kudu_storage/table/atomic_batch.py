@@ -8,7 +8,7 @@ from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import Record
-from kudu_storage.table.row_writes import Operations, RowEncoding, key_as_record
+from kudu_storage.table.row_writes import Operations, TableBase, key_as_record
 
 _Done = TypeVar("_Done")
 BATCH_BYTES: Final = 16 * MIB
@@ -23,7 +23,7 @@ def not_atomic(why: str) -> InvalidArgument:
 class _Batch(Generic[_Done]):
     _BLOCK: str
 
-    def __init__(self, table: RowEncoding, write: Callable[[Operations], _Done]) -> None:
+    def __init__(self, table: TableBase[Any, Any, Any], write: Callable[[Operations], _Done]) -> None:
         self._table, self._write = table, write
         self._operations: Operations | None = None
         self._given_count = 0       # including the operations that were rejected

@@ -5,13 +5,13 @@ Their defaults are those of an embedded tablet. A cluster's table changes two of
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import FunctionType
-from typing import Any, Final, Generic, Literal, NoReturn, Protocol, Self, TypeVar
+from typing import Any, Final, Literal, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument, RowErrors, WrongType
+from kudu_storage.errors import InvalidArgument, RowErrors
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
@@ -22,7 +22,7 @@ from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row, ScanResult, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import Operations, Outcomes, RowWrites
+from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Operations, Outcomes, TableBase
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]
@@ -31,13 +31,7 @@ _Object = TypeVar("_Object")
 _Class = TypeVar("_Class", bound=type)
 
 
-class _Configurable(Protocol):
-    def add_predicate(self, predicate: Predicates, /) -> Self: ...
-    def set_projected_column_names(self, names: Sequence[str], /) -> Self: ...
-    def set_limit(self, limit: int, /) -> Self: ...
-
-
-class _Readable(_Configurable, Protocol):
+class _Readable(ConfigurableScanner, Protocol):
     def to_arrow(self) -> ScanResult: ...
     def to_dicts(self) -> list[dict[str, Any]]: ...
     def to_polars(self) -> Any: ...
@@ -51,33 +45,19 @@ class _KeyScan(Protocol):
     def __exit__(self, *exception: Any) -> None: ...
 
 
-_AnyScanner = TypeVar("_AnyScanner", bound=_Configurable)
+_Operation = TypeVar("_Operation")
 _Scanner = TypeVar("_Scanner", bound=_Readable)
 
 
-class Scans(Generic[_AnyScanner]):
-    """A table that has `scanner()`, for blocking code or for asyncio."""
+class ScanReads:
+    """A blocking scanner. It yields plain tuples itself, because pandas and others treat a subclass differently."""
 
-    def scanner(self) -> _AnyScanner:
+    @property
+    def schema(self) -> Schema:
         raise NotImplementedError
 
-    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> _AnyScanner:
-        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
-        scanner = self.scanner()
-        if where is not None:
-            scanner.add_predicate(where)
-        if columns is not None:
-            scanner.set_projected_column_names(columns)
-        return scanner if limit is None else scanner.set_limit(limit)
-
-    def __contains__(self, item: object) -> NoReturn:
-        raise WrongType("a table does not support `in`, which could mean a row or a column",
-                        advice="table.contains(key), or `name in table.schema.names`")
-
-
-class NamedReads:
-    """The methods of a blocking table or scanner that return the rows of its `to_arrow()` with their names."""
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+        raise NotImplementedError
 
     def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
         """Read and convert all rows. If that fails the caller has none of them, so a scanner's position stays."""
@@ -91,31 +71,25 @@ class NamedReads:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         return self._read_as(lambda result: result.to_objects(cls))
 
-
-class ScanReads(NamedReads):
-    """A blocking scanner. It yields plain tuples itself, because pandas and others treat a subclass differently."""
-
-    @property
-    def schema(self) -> Schema:
-        raise NotImplementedError
-
-    def __iter__(self) -> Iterator[tuple[Any, ...]]:
-        raise NotImplementedError
-
     def rows(self) -> Iterator[Row]:
         """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
         tuples = iter(self)     # It fixes a tablet's schema.
         return map(row_type(self.schema), tuples)
 
 
-class TableReads(Scans[_Scanner], NamedReads):
-    """The methods that read a whole table, or an object."""
+class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Operation]):
+    """The methods that read a whole table or an object, and write lists, frames and changes by predicate."""
 
     def get(self, key: Any, *, at: At = None, timeout: Any = None) -> Row | None:
         raise NotImplementedError
 
-    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
-        return convert(self.to_arrow())
+    def to_rows(self) -> list[Row]:
+        """Return the rows as tuples that can also be indexed by column name."""
+        return self.to_arrow().to_rows()
+
+    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        return self.to_arrow().to_objects(cls)
 
     def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
                    timeout: Duration | None = None) -> _Object | None:
@@ -141,10 +115,7 @@ class TableReads(Scans[_Scanner], NamedReads):
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self.scanner().__arrow_c_stream__(requested_schema)
 
-
-class TableWrites(RowWrites[None, dict[str, Any]]):
-    """The methods that write rows, frames and changes by predicate."""
-
+    # -- writing -------------------------------------------------------------------------------------------------------
     def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
         """Write one request. The outcome of an atomic one is the error of its first failure, at position 0."""
         raise NotImplementedError
@@ -186,6 +157,8 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
             InvalidArgument: A new column is a key, or neither is nullable nor has a default. Or a dict or a schema
                 gives an existing column another type. Nothing was added.
         """
+        if self._is_read_only:
+            raise self._refusal("add_missing_columns()")
         return self._with_columns(columns, timeout)
 
     def insert_many(self, records: Iterable[Record], *, timeout: Duration | None = None) -> int:
@@ -241,26 +214,31 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
             RowErrors: Some rows were rejected. All others were applied.
             KuduStorageError: The write has failed, as a session's flush can. The error says how many rows are written.
         """
+        if self._is_read_only:
+            raise self._refusal("apply_arrow()")
         op = arrow_operation(op, on_error, former_names)
         return checked_report(self._write_arrow(data, op, timeout, error_limit), on_error)
 
     def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Insert rows as `apply_arrow()` does. Returns their number with "raise", and the report with "collect"."""
-        return summary(self.apply_arrow(data, "insert", on_error=on_error, timeout=timeout, error_limit=error_limit),
-                       on_error)
+        return self._apply_as(data, "insert", on_error, timeout, error_limit)
 
     def upsert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Upsert rows. Otherwise like `insert_arrow()`."""
-        return summary(self.apply_arrow(data, "upsert", on_error=on_error, timeout=timeout, error_limit=error_limit),
-                       on_error)
+        return self._apply_as(data, "upsert", on_error, timeout, error_limit)
 
     def delete_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
                      error_limit: int = ERROR_LIMIT) -> Any:
         """Delete rows by key. `data` must have only the key columns. Otherwise like `insert_arrow()`."""
-        return summary(self.apply_arrow(data, "delete", on_error=on_error, timeout=timeout, error_limit=error_limit),
-                       on_error)
+        return self._apply_as(data, "delete", on_error, timeout, error_limit)
+
+    def _apply_as(self, data: Any, op: str, on_error: OnError, timeout: Duration | None, error_limit: int) -> Any:
+        if self._is_read_only:
+            raise self._refusal(f"{op}_arrow()")
+        report = self.apply_arrow(data, op, on_error=on_error, timeout=timeout, error_limit=error_limit)
+        return report.rows if on_error == "raise" else report
 
     def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> int:
         """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
@@ -273,16 +251,17 @@ class TableWrites(RowWrites[None, dict[str, Any]]):
             InvalidArgument: An argument does not fit the table. No row was changed.
             KuduStorageError: The scan or a write has failed. Some rows may be changed, and the call can be repeated.
         """
-        return self._change(lambda schema: RowChange.deleting(schema, where), timeout)
+        return self._change("delete_where()", lambda schema: RowChange.deleting(schema, where), timeout)
 
     def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration | None = None) -> int:
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`.
 
         Key columns and immutable columns cannot be updated.
         """
-        return self._change(lambda schema: RowChange.updating(schema, where, values), timeout)
+        return self._change("update_where()", lambda schema: RowChange.updating(schema, where, values), timeout)
 
-    def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
+    def _change(self, what: str, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
+        """`what` names the public method, for the error of a read-only table."""
         change = change_of(self._write_schema)
         with self._scan_keys(change, timeout) as scanner, change.running():
             return change.add(self._write_arrow(change.frame(scanner.blocks()), change.kind, timeout, ERROR_LIMIT))

@@ -9,7 +9,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
 from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.row_writes import Operations, Outcomes, RowEncoding, key_as_record
+from kudu_storage.table.row_writes import Operations, Outcomes, TableBase, key_as_record
 
 # A tablet keeps only the first 100,000 errors of a request, and each row needs its outcome.
 _REQUEST_ROWS_MAX: Final = 10_000
@@ -19,7 +19,7 @@ _REQUEST_BYTES_MAX: Final = 4 * MIB
 class RowList:
     """One call of `insert_many()` or its like. All rows are encoded before the first request is sent."""
 
-    def __init__(self, table: RowEncoding, kind: RowOp, records: Iterable[Any]) -> None:
+    def __init__(self, table: TableBase[Any, Any, Any], kind: RowOp, records: Iterable[Any]) -> None:
         if hasattr(type(records), "columns") and hasattr(type(records), "__arrow_c_stream__"):
             raise WrongType(f"a {type(records).__name__} is not a list of rows", advice="apply_arrow()")
         if not isinstance(records, Iterable) or isinstance(records, Mapping | str | bytes) or is_object(records) or (

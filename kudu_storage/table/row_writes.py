@@ -1,17 +1,18 @@
-"""Writes of single rows, as all tables have them. Pure."""
+"""The base class of all tables, with the writes of single rows. Pure."""
 from __future__ import annotations
 
-from collections.abc import Mapping, Sized
-from typing import Any, Generic, TypeVar
+from collections.abc import Mapping, Sequence, Sized
+from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
 
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
 from kudu_storage.table.operations import Record, WriteOperation
+from kudu_storage.table.predicates import Predicates
 
 _Operation = TypeVar("_Operation")
 _Done = TypeVar("_Done")
@@ -91,9 +92,45 @@ class NewOperations(Generic[_Operation]):
         return self._new_operation(RowOp.DELETE_IGNORE, record)
 
 
-class RowEncoding:
-    """How a table checks and encodes single rows. None of it waits."""
+class ConfigurableScanner(Protocol):
+    def add_predicate(self, predicate: Predicates, /) -> Self: ...
+    def set_projected_column_names(self, names: Sequence[str], /) -> Self: ...
+    def set_limit(self, limit: int, /) -> Self: ...
 
+
+_AnyScanner = TypeVar("_AnyScanner", bound=ConfigurableScanner)
+
+
+class TableBase(Generic[_AnyScanner, _Done, _Sums]):
+    """What every table has. The writes of a blocking table wait, and those for asyncio return an awaitable."""
+
+    _is_read_only = False
+
+    def _refusal(self, what: str) -> KuduStorageError:
+        """Return the error of a read-only table."""
+        raise NotImplementedError
+
+    def __getitem__(self, column: str | int) -> Any:
+        raise NotImplementedError
+
+    def scanner(self) -> _AnyScanner:
+        raise NotImplementedError
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None) -> _AnyScanner:
+        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
+        scanner = self.scanner()
+        if where is not None:
+            scanner.add_predicate(where)
+        if columns is not None:
+            scanner.set_projected_column_names(columns)
+        return scanner if limit is None else scanner.set_limit(limit)
+
+    def __contains__(self, item: object) -> NoReturn:
+        raise WrongType("a table does not support `in`, which could mean a row or a column",
+                        advice="table.contains(key), or `name in table.schema.names`")
+
+    # -- checking and encoding a row, which never waits ----------------------------------------------------------------
     @property
     def _write_schema(self) -> Schema:
         raise NotImplementedError
@@ -105,10 +142,7 @@ class RowEncoding:
     def _new_batch(self, schema: Schema) -> RowBatch:
         raise NotImplementedError
 
-
-class RowWrites(RowEncoding, Generic[_Done, _Sums]):
-    """The methods that write one row. Those of a blocking table wait, and those for asyncio return an awaitable."""
-
+    # -- writing a row -------------------------------------------------------------------------------------------------
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
         raise NotImplementedError
 
@@ -181,6 +215,8 @@ class RowWrites(RowEncoding, Generic[_Done, _Sums]):
             RowNotFound: The key does not exist.
             RowInvalid: A sum does not fit its column. The row was not changed.
         """
+        if self._is_read_only:
+            raise self._refusal("increment()")
         operation = self._checked_operation(RowOp.UPDATE, increment_record(self._write_schema, key, amounts))
         operation._condition = INCREMENT
         sums: _Sums = self._write_row(operation, timeout)

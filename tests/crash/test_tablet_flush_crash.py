@@ -78,7 +78,7 @@ class Life:
 
     def keep_writing(self) -> None:
         """Writers go on while a step runs."""
-        rows, leader = self.tablet._rows, self.tablet._leader
+        rows, leader = self.tablet._backend.rows, self.tablet._backend.leader
         swap, sync_log = rows.swap, leader.sync_log
 
         def swap_and_write(make: Any) -> Any:

@@ -66,7 +66,7 @@ def test_a_corrupt_request_leaves_the_owner_serving(tmp_path):
             body = encode((name, [luck.choice(VALUES) if luck.random() < 0.4 else own for own in arguments]))
             if luck.random() < 0.3:
                 body = body[:luck.randrange(len(body))]
-            connection = guest._membership.link._election._greet(lambda: None)
+            connection = guest._backend._membership.link._election._greet(lambda: None)
             with contextlib.closing(connection):
                 connection.send(message(REQUEST, 1, body))
                 assert connection.receive()

@@ -45,13 +45,13 @@ def test_a_tablet_altered_by_a_real_server_can_be_altered_further(kudu: oracle.K
     root, rng, model = tmp_path / "fs", random.Random(11), AlteringModel()
     with Tablet.create(root, model.schema(), **OPTIONS) as tablet:
         live(tablet, model, rng)
-        tablet_id, version = tablet.tablet_id, tablet._rows.view.schema_version
+        tablet_id, version = tablet.tablet_id, tablet._backend.rows.view.schema_version
     with running(kudu, tmp_path) as server:
         log = server.bootstrap(tablet_id)
         assert log.complete, log.failure
     model.snapshots.clear()
     with Tablet.open(root, **OPTIONS) as tablet:
-        assert tablet._rows.view.schema_version == version
+        assert tablet._backend.rows.view.schema_version == version
         altering_model.check_all(tablet, model)
         live(tablet, model, rng)
         altering_model.check_all(tablet, model)

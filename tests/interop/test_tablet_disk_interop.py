@@ -25,7 +25,7 @@ def rowset_ids(tablet: Tablet) -> list[int]:
 def beside(tablet: Tablet, write: Callable[[], None]) -> None:
     """Have `write` run around each change of the view: what comes in between is carried over, and its COMMITs name two
     stores."""
-    swap = tablet._rows.swap
+    swap = tablet._backend.rows.swap
 
     def swap_and_write(make):       # type: ignore[no-untyped-def]
         write()
@@ -33,7 +33,7 @@ def beside(tablet: Tablet, write: Callable[[], None]) -> None:
         write()
         return found
 
-    tablet._rows.swap = swap_and_write     # type: ignore[method-assign]
+    tablet._backend.rows.swap = swap_and_write     # type: ignore[method-assign]
 
 
 def live(tablet: Tablet, write: Callable[[], None], rng: random.Random) -> None:

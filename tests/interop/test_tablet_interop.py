@@ -25,7 +25,7 @@ def test_a_real_server_and_this_package_take_turns_on_one_directory(kudu: oracle
         assert ours(tablet) == model
         read_at = tablet.now()
         # The last operation's COMMIT is lost: the server commits it itself.
-        tablet._port.commit = lambda message: None      # type: ignore[method-assign]
+        tablet._backend.sink.commit = lambda message: None      # type: ignore[method-assign]
         session = tablet.new_session()
         session.apply(session.new_upsert({"k": 1000, "v": "pending"}))
         session.flush()
@@ -56,7 +56,7 @@ def test_a_real_server_replays_decided_writes_and_keeps_the_version_column(
     with Tablet.create(tmp_path / "fs", people(), table_name="people") as tablet:
         tablet.new_table_alterer().set_version_column("n").alter()
         if not has_commits:
-            tablet._port.commit = lambda message: None      # type: ignore[method-assign]
+            tablet._backend.sink.commit = lambda message: None      # type: ignore[method-assign]
         with tablet.transaction() as t:
             t.upsert((1, "new", 10))
             t.increment(1, {"n": 2})
@@ -90,7 +90,7 @@ def test_a_real_server_decides_each_row_of_uncommitted_operations_as_we_do(seed:
     root = tmp_path / "ours" / "fs"
     with Tablet.create(root, model_schema()) as tablet:
         write_batch(tablet, model, [random_operation(rng) for _ in range(30)])
-        tablet._port.commit = lambda message: None      # type: ignore[method-assign]
+        tablet._backend.sink.commit = lambda message: None      # type: ignore[method-assign]
         for _ in range(60):
             write_batch(tablet, model, [random_operation(rng) for _ in range(rng.randrange(1, 60))])
         checksum = tablet.checksum()

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from kudu_storage.common import arguments
 from kudu_storage.common.backup_results import BackupResult, Progress
+from kudu_storage.embedded.backends.which_tablet import has_operations
 from kudu_storage.embedded.backup.file_system import back_up_tablets
-from kudu_storage.embedded.which_tablet import has_operations
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
 from kudu_storage.fs.files.layout import TABLET_META, WALS

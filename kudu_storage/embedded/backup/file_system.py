@@ -215,7 +215,7 @@ class _TabletsBackup:
                     watch.refresh()
                     live = set(block_ids(watch.superblock))
                 if block_id not in live:
-                    containers.forget(block_id)     # A1
+                    containers.forget(block_id)     # A deleted block reads as zeros (A1).
                 elif failure is not None:
                     raise failure
 

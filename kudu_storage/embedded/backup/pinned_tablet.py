@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kudu_storage.embedded.openable import cmeta_of
+from kudu_storage.embedded.backends.openable import cmeta_of
 from kudu_storage.errors import KuduStorageError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.encryption import read_content

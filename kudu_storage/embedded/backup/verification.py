@@ -6,8 +6,8 @@ from typing import Final
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.limits import MIB
+from kudu_storage.embedded.backends.view import SharedBlocks, take_rows
 from kudu_storage.embedded.backup.pinned_tablet import PinnedTablet
-from kudu_storage.embedded.view import SharedBlocks, take_rows
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.block_ids import block_name

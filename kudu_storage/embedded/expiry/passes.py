@@ -30,7 +30,7 @@ from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.writes.arrow_writes import BATCH_BYTES
 from kudu_storage.tablet.writes.sole_leader import InFlight, SoleLeader
 
-RANGE_ROWS: Final = 8192        # E2
+RANGE_ROWS: Final = 8192        # Writers wait while a range is scanned, so its size is bounded (E2).
 
 
 def wall_s() -> float:
@@ -78,7 +78,7 @@ class Expiry:
             self._pass_count += 1
 
     def _now_s(self) -> float:
-        return min(wall_s(), self._booted_s + elapsed_s())      # E4
+        return min(wall_s(), self._booted_s + elapsed_s())      # A jump of the wall clock must not expire rows (E4).
 
     def _column_in(self, schema: Schema) -> ColumnSchema | None:
         return next((column for column in schema.columns if column.id == self.column_id), None)

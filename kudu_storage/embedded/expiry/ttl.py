@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import datetime
-from typing import Any, Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
@@ -41,8 +41,8 @@ class Ttl(NamedTuple):
 def older_than(column: ColumnSchema, cutoff_s: float) -> Predicate:
     """Match the times, or the entire days in UTC, before `cutoff_s` seconds since 1970. NULL does not match."""
     cutoff = datetime.datetime.fromtimestamp(cutoff_s, datetime.UTC)
-    bound: Any = cutoff.date() if column.type.name == "DATE" else cutoff
-    return cast(Predicate, Column(column) < bound)
+    bound = cutoff.date() if column.type.name == "DATE" else cutoff
+    return Column(column) < bound
 
 
 def _age_seconds(age: object) -> float:

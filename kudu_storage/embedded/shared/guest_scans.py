@@ -14,9 +14,9 @@ from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
+from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import Handle
-from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.rankings import Ranking, key_direction
@@ -128,7 +128,8 @@ class GuestChangeStream(ChangeStream):
 class OwnerChangeStream(GuestChangeStream):
     """Reads the owner's tablet directly. Once that has failed and is opened again, it goes on as a guest's stream."""
 
-    def __init__(self, own: Tablet, rows: GuestRows, since: str | None, follow: bool, timeout: Duration) -> None:
+    def __init__(self, own: LocalTabletBackend, rows: GuestRows, since: str | None, follow: bool,
+                 timeout: Duration) -> None:
         super().__init__(rows, since, follow, timeout)
         self._direct: ChangeStream | None = own.changes(since, follow=follow, timeout=timeout)
         self._rounds = self._direct._rounds

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, cast
+from typing import Any
 
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.guest_rows import GuestRows
@@ -35,10 +35,12 @@ class GuestStaging:
         return sums
 
     def get(self, key: Any) -> Row | None:
-        return cast(Row | None, self._link.call("get_staged", self._handle.id, self._rows.plain_key(key)))
+        row: Row | None = self._link.call("get_staged", self._handle.id, self._rows.plain_key(key))
+        return row
 
     def scan(self, wanted: Wanted) -> ScanResult:
-        return cast(ScanResult, self._link.call("scan_staged", self._handle.id, wanted))
+        result: ScanResult = self._link.call("scan_staged", self._handle.id, wanted)
+        return result
 
     def commit(self) -> None:
         self._link.call("commit", self._handle.id)

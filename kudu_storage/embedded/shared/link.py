@@ -233,7 +233,7 @@ class Link(Generic[_S]):
                         self._connection = self._receiver = None
                     connection.close()
                     connection = None
-        except Exception as error:      # L4
+        except Exception as error:      # The waiting requests fail, and the next one tries again (L4).
             if not self.is_closed:
                 if not self._is_cut_off:        # A handler that writes to this log would cause the next warning.
                     _log.warning("cannot reach or become the owner of a shared directory: %s", error)
@@ -284,7 +284,7 @@ class Link(Generic[_S]):
         call.finish(value, error)
 
     def _use_local(self) -> None:
-        if not (self._withdrawn_count or self.is_closed):      # L3
+        if not (self._withdrawn_count or self.is_closed):      # No call may overtake a withdrawn request (L3).
             self.local = self._election.service
 
     def _fail_calls(self, error: Exception) -> None:

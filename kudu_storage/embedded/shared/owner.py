@@ -43,8 +43,8 @@ _OTHER_LOCKS_S: Final = 1.0     # A process that was killed releases its locks o
 _RESPONSES_S: Final = 0.1       # for the responses to the requests that closing has ended
 _POLL_S: Final = 0.005
 _SHORTAGE_POLL_S: Final = 0.1
-_LOOK_EVERY_S: Final = 1.0      # O4
-_LISTENING_BYTE: Final = 0      # O5
+_LOOK_EVERY_S: Final = 1.0      # The owner checks this often that guests can still reach it (O4).
+_LISTENING_BYTE: Final = 0      # The owner locks this byte while it accepts guests (O5).
 
 
 class Owner:

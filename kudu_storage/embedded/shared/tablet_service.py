@@ -4,26 +4,30 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final, Self
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.change_stream import TabletChangeStream
+from kudu_storage.embedded.backends.change_stream import TabletChangeStream
+from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
+from kudu_storage.embedded.backends.local import LocalTabletBackend
+from kudu_storage.embedded.backends.opening import create_local, open_local
+from kudu_storage.embedded.backends.options import check_options
+from kudu_storage.embedded.backends.which_tablet import check_same, choose, find
 from kudu_storage.embedded.expiry.ttl import Ttl
-from kudu_storage.embedded.logged_failures import logged_failures
 from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Connection
 from kudu_storage.embedded.shared.log_service import LogService
+from kudu_storage.embedded.shared.logged_failures import logged_failures
 from kudu_storage.embedded.shared.messages import DESCRIPTION, decode, encode
 from kudu_storage.embedded.shared.service import Arguments, Aside, Later, Request, Service
-from kudu_storage.embedded.tablet import Tablet
-from kudu_storage.embedded.which_tablet import check_same, choose, find
 from kudu_storage.errors import (
     InvalidArgument,
     LogBackpressure,
@@ -43,33 +47,25 @@ from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
-from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.writes.sole_leader import FORMER_SCHEMAS_MAX, InFlight
 from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.anchors import Anchor
 
-# The methods of Tablet that a guest may call by name. All can be repeated.
+# What a guest may call, by its name in the protocol. All can be repeated.
+METHODS: Final[dict[str, Callable[..., Any]]] = {
+    "_estimate_rows": LocalTabletBackend.estimate_rows, "_version_column": LocalTabletBackend.version_column,
+    "stats": LocalTabletBackend.stats, "checksum": LocalTabletBackend.checksum, "count": LocalTabletBackend.count,
+    "compact": LocalTabletBackend.compact, "flush": LocalTabletBackend.flush, "now": LocalTabletBackend.now,
+    "expire_rows": LocalTabletBackend.expire_rows, "set_history_seconds": LocalTabletBackend.set_history_seconds,
+}
 _QUICK_METHODS: Final = ("_estimate_rows", "_version_column", "stats")
-_SLOW_METHODS: Final = ("checksum", "compact", "count", "expire_rows", "flush", "now", "set_history_seconds")
+# The arguments that are not options of opening. admit() begins the expiry.
+_NOT_OPTIONS: Final = ("create", "must_create", "schema", "table_name", "tablet_id", "fs_data_dirs", "fs_metadata_dir",
+                       "fs_target_data_dirs_per_tablet", "ttl", "ttl_column_id")
 _LOOKUPS: Final = ("contains", "get", "get_many")
 _QUICK_KEYS_MAX: Final = 100
 _PART_BYTES: Final = 2 * MIB
 _WITHDRAWAL_POLL_S: Final = 0.1
-
-
-class _ServedTablet(Tablet):
-    """Its log is anchored before the maintenance manager can run log GC (shared/owner.O3)."""
-
-    _guests_anchor: Anchor | None = None
-
-    def _anchor_for_guests(self) -> Anchor:
-        if self._guests_anchor is None:
-            self._guests_anchor = self.log.anchors.register(self.log.first_index, "guests of the previous owner")
-        return self._guests_anchor
-
-    def _join_scheduler(self, scheduler: Scheduler) -> None:
-        self._anchor_for_guests()
-        super()._join_scheduler(scheduler)
 
 
 class TabletService(LogService):
@@ -77,9 +73,10 @@ class TabletService(LogService):
 
     kind = "tablet"
 
-    def __init__(self, tablet: Tablet) -> None:
+    def __init__(self, tablet: LocalTabletBackend) -> None:
         super().__init__(tablet.tablet_id, tablet.log)
         self.tablet = tablet
+        self._guests_anchor: Anchor | None = None
         self._empty_batch = functools.lru_cache(FORMER_SCHEMAS_MAX)(_empty_batch)
 
     @classmethod
@@ -88,7 +85,7 @@ class TabletService(LogService):
         paths = [*arguments["fs_data_dirs"], *filter(None, [arguments["fs_metadata_dir"]])]
         for service in () if all(map(os.path.isdir, paths)) else services:
             assert isinstance(service, TabletService)
-            roots = service.tablet._roots
+            roots = service.tablet.roots
             return {**arguments, "fs_data_dirs": roots.data_roots, "fs_metadata_dir": roots.metadata_root}
         return arguments
 
@@ -102,20 +99,32 @@ class TabletService(LogService):
 
     @classmethod
     def open(cls, directory: str, arguments: Arguments) -> Self:
-        named = {name: value for name, value in arguments.items() if name not in ("ttl", "ttl_column_id")}
-        check_owner(_roots(directory, arguments))
-        return cls(_ServedTablet.create(directory, **named) if named.pop("must_create", False)
-                   else _ServedTablet.open(directory, **named))
+        options = {name: value for name, value in arguments.items() if name not in _NOT_OPTIONS}
+        roots, table_name = _roots(directory, arguments), arguments["table_name"]
+        schema = arguments["schema" if arguments.get("must_create") else "create"]
+        check_owner(roots)
+        wait_for_cancelled_openings(directory)
+        check_options(options, schema)      # The guest may run a later release.
+        open_tablet = functools.partial(open_local, cls, roots, None, options, before_scheduling=cls.anchor_for_guests)
+        if (found := cls.find(directory, arguments)) is not None:
+            return open_tablet(found, schema)
+        if table_name is None and not arguments.get("must_create"):
+            table_name = "table"
+        return create_local(
+            open_tablet, roots, schema, table_name, arguments["tablet_id"], options.pop("history_seconds", None),
+            arguments.get("fs_target_data_dirs_per_tablet", DATA_DIRS_PER_TABLET), None, options)
 
     def anchor_for_guests(self) -> Anchor:
-        assert isinstance(self.tablet, _ServedTablet)
-        return self.tablet._anchor_for_guests()
+        """The log is anchored before the maintenance manager can run log GC (shared/owner.O3)."""
+        if self._guests_anchor is None:
+            self._guests_anchor = self.log.anchors.register(self.log.first_index, "guests of the previous owner")
+        return self._guests_anchor
 
     def admit(self, arguments: Arguments) -> Arguments:
         self.require_durability(arguments.get("durability", "fsync"))
         if arguments.get("create") is not None:
             check_same(self.tablet.schema, arguments["create"], self.tablet.path)
-        self.tablet._require_version_column(arguments.get("version_column"))
+        self.tablet.require_version_column(arguments.get("version_column"))
         of_creation = ("must_create", "schema", "fs_target_data_dirs_per_tablet", "history_seconds")
         kept = {name: value for name, value in arguments.items()
                 if not (arguments.get("must_create") and name in of_creation)}
@@ -123,37 +132,37 @@ class TabletService(LogService):
         kept.pop("version_column", None)        # It may be altered before a later owner opens the tablet.
         if (ttl := Ttl.of(arguments.get("ttl"))) is not None:
             # Later owners get the column's id, because it may be renamed or dropped by then.
-            kept["ttl_column_id"] = self.tablet._expire_by(ttl, arguments.get("ttl_column_id"))
-        self.tablet._scrub_by(arguments)
+            kept["ttl_column_id"] = self.tablet.expire_by(ttl, arguments.get("ttl_column_id"))
+        self.tablet.scrub_by(arguments)
         return {**kept, "tablet_id": self.key, "table_name": None, "create": None}
 
     def close(self, left_by: str | None = None) -> None:
-        self.tablet._close(left_by)
+        self.tablet.close(left_by)
 
     @property
     def has_failed(self) -> bool:
-        return super().has_failed or self.tablet._rows.failure is not None
+        return super().has_failed or self.tablet.rows.failure is not None
 
     def status(self) -> dict[str, Any]:
-        pause = self.tablet._leader.transaction
+        pause = self.tablet.leader.transaction
         return {**super().status(), "table": self.tablet.table_name,
                 "transaction": None if pause is None else {"process": pause.process, "seconds": pause.seconds}}
 
     def serve_tablet(self, request: Request, name: str, options: dict[str, Any]) -> object:
-        if name not in (*_QUICK_METHODS, *_SLOW_METHODS):
+        if name not in METHODS:
             raise InvalidArgument(f"a shared tablet has no operation {name!r}")
-        self.tablet._rows.require_usable()
-        run = functools.partial(getattr(self.tablet, name), **options)
+        self.tablet.rows.require_usable()
+        run = functools.partial(METHODS[name], self.tablet, **options)
         return run() if name in _QUICK_METHODS else Aside(run)
 
     # -- the schema ----------------------------------------------------------------------------------------------------
     def describe(self) -> tuple[int, Schema, str, str]:
         """Return the schema's version, the schema, the table's name and the tablet's id."""
-        view = self.tablet._rows.view
+        view = self.tablet.rows.view
         return view.schema_version, view.schema, self.tablet.table_name, self.key
 
     def serve_describe(self, request: Request, known_version: int) -> tuple[int, Schema, str, str] | None:
-        self.tablet._rows.require_usable()
+        self.tablet.rows.require_usable()
         description = self.describe()
         return None if description[0] == known_version else description
 
@@ -189,7 +198,7 @@ class TabletService(LogService):
         """The result is the number of rejected rows, the first of them and, with conditions, the values that these
         found. `client_schema` is a pickle.
         """
-        leader = self.tablet._leader
+        leader = self.tablet.leader
         batch = self._empty_batch(client_schema).restored(*encoded)
         batch.conditions = conditions
 
@@ -236,14 +245,14 @@ class TabletService(LogService):
         if self.find_announced(term, index, timestamp) is None:
             return False
         with contextlib.suppress(NoSpace):      # That is the outcome of a later write.
-            self.tablet._leader.flush_log()
-        self.tablet._leader.sync_log()
+            self.tablet.leader.flush_log()
+        self.tablet.leader.sync_log()
         return True
 
     def _verdicts(self, batch: RowBatch, failures: list[FailedRow],
                   timestamp: int) -> tuple[list[FailedRow], dict[int, Cells]]:
         """Find what an earlier owner has decided, from the rows as they were just before its write."""
-        leader = self.tablet._leader
+        leader = self.tablet.leader
         if not batch.conditions and not (failures and leader.version_column_id is not None):
             return failures, {}
         try:
@@ -257,19 +266,19 @@ class TabletService(LogService):
     # -- transactions --------------------------------------------------------------------------------------------------
     def serve_begin(self, request: Request, handle: int, timeout: float | None) -> Aside:
         """The result is the schema's version."""
-        self.tablet._rows.require_usable()
-        staged = request.held[handle] = StagedWrite(self.tablet._leader, self.tablet._reader_of,
+        self.tablet.rows.require_usable()
+        staged = request.held[handle] = StagedWrite(self.tablet.leader, self.tablet.reader_of,
                                                     request.connection.peer_pid)
 
         def begin() -> int:
             staged.begin(timeout)
-            return self.tablet._rows.view.schema_version
+            return self.tablet.rows.view.schema_version
 
         return Aside(begin)
 
     def serve_stage(self, request: Request, handle: int, kind: int, encoded: tuple[int, bytes, bytes],
                     condition: Condition | None) -> dict[str, Any] | None:
-        return _staged(request, handle).stage(kind, self.tablet._leader.new_batch().restored(*encoded), condition)
+        return _staged(request, handle).stage(kind, self.tablet.leader.new_batch().restored(*encoded), condition)
 
     def serve_get_staged(self, request: Request, handle: int, key: object) -> Row | None:
         return _staged(request, handle).get(key)
@@ -281,23 +290,23 @@ class TabletService(LogService):
         if request.announcement is not None and self._is_applied(*request.announcement):
             return None
         operation = request.announcing(_staged(request, handle).append)
-        return None if operation is None else Later(lambda: self.tablet._leader.wait(operation).timestamp)
+        return None if operation is None else Later(lambda: self.tablet.leader.wait(operation).timestamp)
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def serve_look_up(self, request: Request, name: str, keys: Any, at: int | None) -> object:
         if name not in _LOOKUPS:
             raise InvalidArgument(f"a shared tablet has no lookup {name!r}")
-        run = functools.partial(getattr(self.tablet, name), keys, at=at)
+        run = functools.partial(getattr(self.tablet, name), keys, at, None)
         return Aside(run) if at is not None or (name == "get_many" and len(keys) > _QUICK_KEYS_MAX) else run()
 
     def serve_get(self, request: Request, key: object) -> tuple[object, ...]:
         """The result is empty, or the names and the values of the row, which are faster to send than the row."""
-        return () if (row := self.tablet.get(key)) is None else (row._columns, tuple(row))
+        return () if (row := self.tablet.get(key, None, None)) is None else (row._columns, tuple(row))
 
     def serve_open_scan(self, request: Request, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""
         def open_scan() -> tuple[Schema, Schema, int, int]:
-            scan = request.held[handle] = self.tablet._scan_opener().open_scan(wanted)
+            scan = request.held[handle] = self.tablet.scan_opener().open_scan(wanted)
             return scan.columns, scan.schema, scan.moment, scan.op_index
 
         return Aside(open_scan)
@@ -320,9 +329,7 @@ class TabletService(LogService):
     def serve_step_changes(self, request: Request, handle: int, rounds: Rounds, timeout_s: float) -> Aside:
         """Run one step of a change stream. The result is its new state, with the events of the step."""
         if (stream := request.held.get(handle)) is None:
-            changes = self.tablet.changes(timeout=timeout_s)
-            assert isinstance(changes, TabletChangeStream)
-            stream = request.held[handle] = _HeldStream(changes)
+            stream = request.held[handle] = _HeldStream(self.tablet.changes(None, True, timeout_s))
         return Aside(functools.partial(stream.step, rounds))
 
 

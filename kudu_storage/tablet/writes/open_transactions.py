@@ -53,3 +53,10 @@ def require_outside_block(tablet_id: str) -> None:
     if enclosing_transaction(tablet_id) is not None:
         raise CalledWithin("this call would wait for the transaction within whose block it was made",
                            advice="write through that transaction, or make the call after its block")
+
+
+def abort_transactions(backend: object) -> None:
+    """Abort the transactions that were begun through this tablet's backend, because it is being closed."""
+    for reference in OPEN_TRANSACTIONS.copy():
+        if (transaction := reference()) is not None and transaction._backend is backend:
+            transaction._abort("the tablet's close()")

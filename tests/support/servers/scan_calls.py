@@ -41,7 +41,7 @@ class EmbeddedReadable:
     has_caught_up, oldest_read_time = True, 0
 
     def __init__(self, tablet: Tablet) -> None:
-        self.tablet_id, self.rows = tablet.tablet_id, tablet._rows
+        self.tablet_id, self.rows = tablet.tablet_id, tablet._backend.rows
         self.clean_time = self.rows.applied_timestamp + 1
         self.scan_counts = ScanCounts()
         self.failures: list[BaseException] = []

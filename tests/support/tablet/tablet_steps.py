@@ -23,7 +23,7 @@ def major(tablet: Tablet, rng: random.Random) -> None:
 
 
 def minor(tablet: Tablet, rng: random.Random) -> None:
-    rowset = tablet._rows.view.rowset(some_rowset(tablet, rng))
+    rowset = tablet._backend.rows.view.rowset(some_rowset(tablet, rng))
     files = [] if rowset is None else [delta.block.id for delta in rowset.disk.message.redo_deltas]
     if len(files) >= 2:
         first = rng.randrange(len(files) - 1)

@@ -26,7 +26,7 @@ def test_every_option_takes_a_duration_in_any_unit(tmp_path, minute):
         tablet.set_history_seconds(minute, timeout=minute)
         session = tablet.new_session(timeout=minute, flush_interval=minute)
         session.set_timeout_ms(minute)
-        assert (session._timeout, session._interval, tablet._expiry.seconds) == (60, 60, 60)
+        assert (session._timeout, session._interval, tablet._backend._expiry.seconds) == (60, 60, 60)
     if isinstance(minute, str):
         kinds = [units.Seconds(1), units.Milliseconds(1), units.FractionalSeconds(0), units.Age()]
         assert [kind(minute) for kind in kinds] == [60, 60_000, 60, 60]

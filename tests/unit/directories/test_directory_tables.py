@@ -290,7 +290,7 @@ def test_invalid_directories_are_refused(killed, copy, tmp_path):
 def test_pending_operations_are_read_from_a_sole_voter_and_otherwise_counted(tmp_path, caplog):
     with Tablet.create(tmp_path, schema(), table_name="t") as tablet:
         write(tablet, tablet, [1])
-        tablet._port.commit = lambda message: None      # as when it is killed after the acknowledgement
+        tablet._backend.sink.commit = lambda message: None      # as when it is killed after the acknowledgement
         write(tablet, tablet, [2])
     with Directories(tmp_path) as found:
         assert len(rows_of(found, "t")) == 2 and "pending" not in caplog.text

@@ -28,7 +28,7 @@ def test_nothing_is_written_after_rows_that_hit_a_full_disk(tmp_path: Path) -> N
 
     def stream() -> Iterator[pyarrow.RecordBatch]:
         for number in range(8):
-            for operation in list(tablet._leader._in_flight):        # all that was sent is written, or found no space
+            for operation in list(tablet._backend.leader._in_flight):  # all that was sent is written, or found no space
                 with contextlib.suppress(NoSpace):
                     operation.token.wait(60)
             if number == 3:
@@ -58,7 +58,7 @@ def test_a_session_keeps_its_order_when_space_returns_between_two_batches(tmp_pa
         session.apply(tablet.new_upsert((1, "first")))
         session._seal()
         session._send_one()
-        sink, sent = tablet._leader._sink, session._sent[0].operation
+        sink, sent = tablet._backend.leader._sink, session._sent[0].operation
         next_index, calls = sink.next_index, [1]
 
         def later() -> int:
@@ -85,7 +85,7 @@ def test_a_forked_child_waits_for_no_writer(tmp_path: Path) -> None:
     builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
     with Tablet.create(tmp_path / "t", builder.build(), maintenance="manual") as tablet:
         data = pyarrow.table({"id": [1]})
-        with tablet._leader._order, tablet._rows.applying:      # as another thread may have them at the fork
+        with tablet._backend.leader._order, tablet._backend.rows.applying:      # as another thread may at the fork
             child = os.fork()
             if not child:
                 refused = 0

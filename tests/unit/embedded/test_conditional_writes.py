@@ -103,7 +103,7 @@ def operation_of(tablet, write):
 
 
 def batch_of(tablet, writes):
-    batch = tablet._leader.new_batch()
+    batch = tablet._backend.leader.new_batch()
     batch.conditions = {}
     for number, write in enumerate(writes):
         operation = operation_of(tablet, write)
@@ -125,14 +125,15 @@ def test_writes_are_decided_on_earlier_ones_that_are_not_applied_yet(tmp_path, v
         for _ in range(tries(300)):
             writes = [random_write(rng) for _ in range(rng.randint(1, 4))]
             batch = batch_of(tablet, writes)
-            sent.append((tablet._leader.write(batch), [apply_to_model(model, one, version_column) for one in writes]))
+            sent.append((tablet._backend.leader.write(batch),
+                         [apply_to_model(model, one, version_column) for one in writes]))
             if rng.random() < 0.3:
-                tablet._leader.wait(rng.choice(sent[-4:])[0])
+                tablet._backend.leader.wait(rng.choice(sent[-4:])[0])
             if rng.random() < 0.02:
                 tablet.flush()
         for operation, expected in sent:
-            assert outcomes_of(tablet.schema, tablet._leader.wait(operation), len(expected)) == expected
-        assert not tablet._leader.resolver._overlay
+            assert outcomes_of(tablet.schema, tablet._backend.leader.wait(operation), len(expected)) == expected
+        assert not tablet._backend.leader.resolver._overlay
     with Tablet.open(tmp_path, **OPTIONS) as tablet:
         assert (list(tablet.scanner().ordered()), tablet.version_column) == (rows_of(model), version_column)
 
@@ -143,31 +144,33 @@ def test_an_atomic_write_is_aborted_by_exactly_the_errors_that_the_applier_finds
         for _ in range(tries(100)):
             writes = [random_write(rng) for _ in range(3)]
             batch = batch_of(tablet, writes)
-            decision = Resolver(tablet._rows).decide(*batch.encoded()[1:], tablet._rows.columns.projection,
+            stored = tablet._backend.rows
+            decision = Resolver(stored).decide(*batch.encoded()[1:], stored.columns.projection,
                                                      batch.conditions, atomic=True, waits=False)
             errors = [apply_to_model(model, one, False)[0] for one in writes]
             assert decision.is_aborted == any(errors) == (not decision.rows)
-            assert decision.failures == tablet._leader.wait(tablet._leader.write(batch)).failures
+            assert decision.failures == tablet._backend.leader.wait(tablet._backend.leader.write(batch)).failures
 
 
 def test_malformed_operations_and_conditions_are_decided_or_refused(tmp_path):
     rng, refused_count, count = random.Random(3), 0, tries(400)
     with Tablet.create(tmp_path, model_schema(), **OPTIONS) as tablet:
         tablet.insert_arrow(pyarrow.table({"a": [""] * 3, "b": range(3)}))
-        resolver = Resolver(tablet._rows)
+        resolver = Resolver(tablet._backend.rows)
         for _ in range(count):
             _, rows, indirect = batch_of(tablet, [random_write(rng) for _ in range(2)]).encoded()
             changed = bytearray(rows)
             changed[rng.randrange(len(rows))] ^= 1 << rng.randrange(8)
             expected = tuple((rng.randint(-1, 6), rng.randbytes(rng.randrange(3))) for _ in range(rng.randrange(2)))
             try:
-                decision = resolver.decide(bytes(changed), indirect, tablet._rows.columns.projection,
+                decision = resolver.decide(bytes(changed), indirect, tablet._backend.rows.columns.projection,
                                            {rng.randrange(3): Condition(expected, rng.random() < 0.5)},
                                            version_column_id=rng.randrange(20))
             except BadFormat:
                 refused_count += 1
             else:
-                assert resolver.decide(decision.rows, indirect, tablet._rows.columns.projection).rows == decision.rows
+                again = resolver.decide(decision.rows, indirect, tablet._backend.rows.columns.projection)
+                assert again.rows == decision.rows
     assert 0 < refused_count < count
 
 
@@ -268,7 +271,8 @@ def test_a_verdict_waits_for_the_write_that_it_depends_on_and_is_lost_with_it(tm
     disk = RecordingDisk()
     with new_accounts(tmp_path, disk=disk) as tablet:
         tablet.log.flush()
-        leader, plain, conditional = tablet._leader, tablet._leader.new_batch(), tablet._leader.new_batch()
+        leader = tablet._backend.leader
+        plain, conditional = leader.new_batch(), leader.new_batch()
         plain.add(KINDS["update"], (1, 1))
         conditional.add(KINDS["update"], (1, 5))
         conditional.conditions = {0: expectation(tablet.schema, {"n": 0})}

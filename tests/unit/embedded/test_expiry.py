@@ -119,7 +119,7 @@ def test_a_row_that_is_refreshed_after_the_search_stays(tablet, monkeypatch):
         tablet.upsert_arrow(rows([0, 3], days_ago(0)))
 
     tablet.insert_arrow(rows(range(5), days_ago(31)))
-    monkeypatch.setattr(tablet._leader, "wait_for_room", refresh)
+    monkeypatch.setattr(tablet._backend.leader, "wait_for_room", refresh)
     assert (tablet.expire_rows(), ids(tablet)) == (3, [0, 3])
 
 
@@ -160,7 +160,7 @@ def test_a_row_that_an_open_transaction_refreshes_stays(tablet):
     tablet.insert_arrow(rows([1, 2], days_ago(31)))
     with ThreadPoolExecutor(1) as pool, tablet.transaction() as t:
         expired = pool.submit(tablet.expire_rows)
-        wait_until(lambda: tablet._leader._quiet.ended is not None, "the expiry to wait for the transaction")
+        wait_until(lambda: tablet._backend.leader._quiet.ended is not None, "the expiry to wait for the transaction")
         t.update((1, days_ago(0)))
     assert (expired.result(), ids(tablet)) == (1, [1])
 
@@ -183,7 +183,7 @@ def test_a_pass_is_retried_after_a_full_disk(tablet):
         full.insert_arrow(rows([2], days_ago(0)))
         full.log.flush()
         disk.fail("write", 1, errno.ENOSPC, onwards=True)
-        full._expire_by(Ttl.of(TTL))
+        full._backend.expire_by(Ttl.of(TTL))
         wait_until(lambda: full.stats()["ttl"]["error"])
         with pytest.raises(NoSpace):
             full.expire_rows()

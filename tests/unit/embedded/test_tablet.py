@@ -303,9 +303,9 @@ def test_an_open_scan_does_not_see_later_operations(tablet: Tablet) -> None:
 
 
 def test_a_snapshot_waits_for_operations_in_flight_below_it(tablet: Tablet) -> None:
-    batch = tablet._leader.new_batch()
+    batch = tablet._backend.leader.new_batch()
     batch.add(1, [1])
-    operation = tablet._leader.append(batch)
+    operation = tablet._backend.leader.append(batch)
     assert not operation.settled
     at = tablet.now()
     assert tablet.scanner().set_snapshot(at).count() == 1
@@ -392,9 +392,9 @@ def test_reopening_finds_the_rows_again(tmp_path: Path) -> None:
 
 def test_writes_that_were_not_awaited_survive_a_close(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", small_schema()) as tablet:
-        batch = tablet._leader.new_batch()
+        batch = tablet._backend.leader.new_batch()
         batch.add(1, [1])
-        tablet._leader.append(batch)
+        tablet._backend.leader.append(batch)
     with Tablet.open(tmp_path / "t") as tablet:
         assert ids(tablet) == [1]
 
@@ -402,7 +402,7 @@ def test_writes_that_were_not_awaited_survive_a_close(tmp_path: Path) -> None:
 def test_operations_without_a_commit_are_committed_when_opening(tmp_path: Path) -> None:
     with Tablet.create(tmp_path / "t", small_schema()) as tablet:
         insert(tablet, (1, "a"))
-        tablet._port.commit = lambda message: None      # type: ignore[method-assign]
+        tablet._backend.sink.commit = lambda message: None      # type: ignore[method-assign]
         session = tablet.new_session()
         session.apply(session.new_insert({"id": 2}))
         session.flush()

@@ -137,7 +137,7 @@ def test_writers_in_threads_and_event_loops_wait_for_an_alter(tablet: Tablet) ->
     inside, go = threading.Event(), threading.Event()
 
     def quiet() -> None:
-        with tablet._leader.quiesced():
+        with tablet._backend.leader.quiesced():
             inside.set()
             assert go.wait(60)
 
@@ -180,7 +180,7 @@ def test_a_closed_tablet_and_foreign_names_are_refused(tablet: Tablet) -> None:
 def test_a_signal_handler_within_a_change_is_refused_instead_of_waiting_for_it(tablet: Tablet) -> None:
     session = tablet.new_session()
     session.apply(tablet.new_upsert({"id": 2}))
-    with tablet._leader.quiesced(), pytest.raises(CalledWithin):
+    with tablet._backend.leader.quiesced(), pytest.raises(CalledWithin):
         session.flush()
     session.flush()                         # nothing of it is lost
     assert tablet.count() == 2
@@ -188,7 +188,7 @@ def test_a_signal_handler_within_a_change_is_refused_instead_of_waiting_for_it(t
 
 def test_only_one_thread_flushes_a_session_that_an_alter_blocks(tablet: Tablet) -> None:
     session = tablet.new_session("background", flush_interval=0)
-    with tablet._leader.quiesced():
+    with tablet._backend.leader.quiesced():
         session.apply(tablet.new_upsert({"id": 2}))
         timer, end = session._timer, time.monotonic() + 60
         while not session._sealed and time.monotonic() < end:

@@ -89,7 +89,7 @@ def test_a_burst_does_not_wait_for_the_interval(bound: str, tmp_path: Path) -> N
     with Tablet.create(tmp_path / "t", schema(), durability="os", segment_size="1MiB", compression="none",
                        maintenance="manual") as tablet:
         scheduler.register(tablet.maintained)
-        tablet._leader.set_budget(SchedulerBudget(scheduler, tablet.maintained))
+        tablet._backend.leader.set_budget(SchedulerBudget(scheduler, tablet.maintained))
         turn = threading.Event()
         for first in range(0, 100 * TABLE_ROWS, TABLE_ROWS):
             tablet.insert_arrow(rows(first))
@@ -113,7 +113,7 @@ def test_writers_do_not_outrun_flushes(tmp_path: Path, scheduler: Scheduler) -> 
         for thread in threads:
             thread.start()
         while any(thread.is_alive() for thread in threads):
-            peak = max(peak, tablet._rows.memory_bytes)
+            peak = max(peak, tablet._backend.rows.memory_bytes)
             threads[0].join(0.001)
         assert tablet.count() == 2 * 15 * TABLE_ROWS
         assert tablet.stats()["rowsets"] >= 1
@@ -127,13 +127,13 @@ def full_tablet(tmp_path: Path, scheduler: Scheduler) -> Iterator[Tablet]:
     """Over the budget, and its flushes wait for `go`."""
     scheduler.policy = LAZY
     with Tablet.create(tmp_path / "t", schema(), durability="os") as tablet:
-        go, run = threading.Event(), tablet._maintained.run
+        go, run = threading.Event(), tablet._backend.maintained.run
 
         def held(action: Action) -> bool:
             assert go.wait(WAIT_S)
             return run(action)
 
-        tablet._maintained.run = held  # type: ignore[method-assign]
+        tablet._backend.maintained.run = held  # type: ignore[method-assign]
         tablet.go = go  # type: ignore[attr-defined]
         tablet.insert_arrow(rows(0, 60_000))
         scheduler.memory_budget_bytes = MIB
@@ -267,12 +267,12 @@ def test_a_writer_waiting_for_memory_fails_when_the_tablet_is_closed(full_tablet
     writer = threading.Thread(target=write)
     writer.start()
     wait_for_scheduler(lambda: full_tablet.stats()["maintenance"]["memory"]["writers_waiting"] == 1, scheduler)
-    full_tablet._rows.closed = True       # as close() does, which waits for the flush first
+    full_tablet._backend.rows.closed = True       # as close() does, which waits for the flush first
     scheduler.unregister_later = threading.Thread(  # type: ignore[attr-defined]
         target=scheduler.unregister, args=(full_tablet.maintained,))
     scheduler.unregister_later.start()  # type: ignore[attr-defined]
     writer.join(WAIT_S)
-    full_tablet._rows.closed = False
+    full_tablet._backend.rows.closed = False
     full_tablet.go.set()  # type: ignore[attr-defined]
     scheduler.unregister_later.join(WAIT_S)  # type: ignore[attr-defined]
     assert [type(error) for error in outcome] == [TabletClosed]

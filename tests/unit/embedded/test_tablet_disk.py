@@ -58,7 +58,7 @@ def rowset_ids(tablet: Tablet) -> list[int]:
 def targets(tablet: Tablet) -> list[list[dict[str, int]]]:
     """Of each row operation from now on, the stores that its COMMIT names. Filled as operations are applied."""
     found: list[list[dict[str, int]]] = []
-    commit = tablet._port.commit
+    commit = tablet._backend.sink.commit
 
     def note(message: bytes) -> None:
         parsed: Any = message_class("kudu.consensus.CommitMsg").FromString(message)
@@ -66,20 +66,20 @@ def targets(tablet: Tablet) -> list[list[dict[str, int]]]:
             found.append([{field.name: value for field, value in store.ListFields()} for store in row.mutated_stores])
         commit(message)
 
-    tablet._port.commit = note          # type: ignore[method-assign]
+    tablet._backend.sink.commit = note          # type: ignore[method-assign]
     return found
 
 
 def around_swaps(tablet: Tablet, work: Callable[[int], None]) -> None:
     """Have work(number) run after each change of the view."""
-    swap, numbers = tablet._rows.swap, iter(range(100))
+    swap, numbers = tablet._backend.rows.swap, iter(range(100))
 
     def swap_and_work(make: Any) -> Any:
         found = swap(make)
         work(next(numbers))
         return found
 
-    tablet._rows.swap = swap_and_work  # type: ignore[method-assign]
+    tablet._backend.rows.swap = swap_and_work  # type: ignore[method-assign]
 
 
 # -- writes ------------------------------------------------------------------------------------------------------------
@@ -204,7 +204,7 @@ def test_a_commit_that_hit_a_full_disk_is_rewritten_before_the_superblock(tablet
         sent.append(message)
         return Refused() if len(sent) == 1 else append(message)
 
-    tablet._port.log.append_commit = append_commit          # type: ignore[method-assign]
+    tablet._backend.sink.log.append_commit = append_commit          # type: ignore[method-assign]
     fill(tablet, range(1))
     write(tablet, "delete", {"id": 0})
     tablet.flush()
@@ -324,14 +324,14 @@ def test_only_overlapping_rowsets_are_merged(tablet: Tablet) -> None:
 def test_close_stops_running_maintenance_and_waits_for_it(tablet: Tablet) -> None:
     fill(tablet, range(10))
     flushing, go_on = threading.Event(), threading.Event()
-    sync_log = tablet._leader.sync_log
+    sync_log = tablet._backend.leader.sync_log
 
     def wait_and_sync() -> None:
         flushing.set()
         assert go_on.wait(60)
         sync_log()
 
-    tablet._leader.sync_log = wait_and_sync      # type: ignore[method-assign]
+    tablet._backend.leader.sync_log = wait_and_sync      # type: ignore[method-assign]
     worker = threading.Thread(target=tablet.maintenance.flush_memory)
     worker.start()
     assert flushing.wait(60)
@@ -499,5 +499,5 @@ def test_a_flush_writes_the_delta_stores_for_which_the_disk_has_room(tablet: Tab
     monkeypatch.setattr(operations, "flush_delta_store", write_unless_large)
     with pytest.raises(NoSpace):
         tablet.flush()
-    assert [flushed.disk.flushing is None for flushed in tablet._rows.view.flushed] == [True, False]
+    assert [flushed.disk.flushing is None for flushed in tablet._backend.rows.view.flushed] == [True, False]
     assert [row[0] for row in rows_of(tablet) if row[2] == -1] == [0, 10, 11]

@@ -30,7 +30,7 @@ OPTIONS: dict[str, Any] = {"durability": "os", "segment_size": "16KiB", "mainten
 
 def check_live_rows(tablet: Tablet) -> None:
     """What is kept of rows being live, in memory and in the superblock, is so."""
-    view, latest = tablet._rows.view, tablet._rows.latest()
+    view, latest = tablet._backend.rows.view, tablet._backend.rows.latest()
     for flushed in view.flushed:
         shown = sum(len(block) for block in flushed.disk.scan(RowLayout(Schema(tablet.schema.key_columns)), latest))
         assert flushed.store.live.row_count - flushed.store.live.dead_count == shown, flushed.id
@@ -83,7 +83,7 @@ class History:
     def keep_writing(self) -> None:
         """Before and after each change of the view, and while the log is synced for a superblock."""
         if self.busy:
-            for owner, name in ((self.tablet._rows, "swap"), (self.tablet._leader, "sync_log")):
+            for owner, name in ((self.tablet._backend.rows, "swap"), (self.tablet._backend.leader, "sync_log")):
                 setattr(owner, name, self.surrounded(getattr(owner, name)))
 
     def surrounded(self, call: Callable[..., Any]) -> Callable[..., Any]:
@@ -96,7 +96,7 @@ class History:
 
     def meanwhile(self) -> None:
         rng = self.rng
-        if rng.random() < 0.6 and not self.tablet._leader.is_quiet:
+        if rng.random() < 0.6 and not self.tablet._backend.leader.is_quiet:
             self.write(self.tablet, self.model, 12)
         if rng.random() < 0.2 and self.history_seconds is None:
             self.snapshot()
@@ -113,7 +113,7 @@ class History:
         model = self.model.copy()
         for number in range(3):
             tablet = Tablet.open(copy, **self.options)
-            if number == 0 and tablet._rows.view.schema_version > self.tablet._rows.view.schema_version:
+            if number == 0 and tablet._backend.rows.view.schema_version > self.tablet._backend.rows.view.schema_version:
                 model.adopt(self.model.coming)
             self.check(tablet, model)
             self.write(tablet, model, 12)
@@ -223,7 +223,7 @@ def test_a_random_history_of_flushes_and_compactions_agrees_with_the_model(
         history.forget_snapshots(tablet)
         history.check(tablet, history.model)
         checksum = tablet.checksum()
-        tablet._maintenance._metadata.check()
+        tablet._backend.maintenance._metadata.check()
     # The replay tool knows the rules of a real server, and not this package's tablet.
     result = replay(history.folder, include_pending=True, data_dirs=[history.folder])
     assert result.tablet is not None and not result.report.problems, result.report.problems

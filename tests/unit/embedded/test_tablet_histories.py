@@ -19,8 +19,8 @@ from kudu_storage.replay import replay
 
 def lose_some_commits(tablet: Tablet, rng: random.Random) -> None:
     """As when their writes fail: the next opening finds operations without one, others behind them with theirs."""
-    commit = tablet._port.commit
-    tablet._port.commit = lambda message: commit(message) if rng.random() < 0.5 else None   # type: ignore[method-assign]
+    commit = tablet._backend.sink.commit
+    tablet._backend.sink.commit = lambda message: commit(message) if rng.random() < 0.5 else None   # type: ignore[method-assign]
 
 
 @pytest.mark.parametrize("seed", range(12))

@@ -13,7 +13,7 @@ from kudu_storage.replay import replay
 
 def lose_commits(tablet: Tablet, rng: random.Random, share: float) -> list[bytes]:
     """As when their writes fail; those that are lost."""
-    commit, lost = tablet._port.commit, []
+    commit, lost = tablet._backend.sink.commit, []
 
     def sometimes(message: bytes) -> None:
         if rng.random() < share:
@@ -21,7 +21,7 @@ def lose_commits(tablet: Tablet, rng: random.Random, share: float) -> list[bytes
         else:
             commit(message)
 
-    tablet._port.commit = sometimes     # type: ignore[method-assign]
+    tablet._backend.sink.commit = sometimes     # type: ignore[method-assign]
     return lost
 
 

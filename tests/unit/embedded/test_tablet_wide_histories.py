@@ -73,7 +73,7 @@ class History:
     def keep_writing(self) -> None:
         """Batches before and after each change of the view."""
         if self.busy:
-            rows = self.tablet._rows
+            rows = self.tablet._backend.rows
             swap = rows.swap
 
             def swap_and_write(make: Any) -> Any:

@@ -66,7 +66,7 @@ def test_a_transaction_that_is_dropped_in_its_block_is_aborted(tablet, is_in_cyc
 def test_a_transaction_can_be_collected_during_another_write(tmp_path):
     with new_accounts(tmp_path) as tablet:
         t = tablet.transaction().__enter__()
-        with pytest.warns(ResourceWarning, match="wrote nothing"), tablet._leader._order:
+        with pytest.warns(ResourceWarning, match="wrote nothing"), tablet._backend.leader._order:
             del t
         assert tablet.increment(1, {"n": 1}) == {"n": 1}
 
@@ -162,7 +162,7 @@ def test_closing_aborts_the_transaction_and_flushes_the_sessions(tablet, tmp_pat
 def test_a_loop_of_transactions_lets_a_waiting_writer_in(tmp_path, pool):
     def is_written():
         with tablet.transaction() as t:
-            wait_until(lambda: t.get(1)["n"] or tablet._leader._quiet.ended)
+            wait_until(lambda: t.get(1)["n"] or tablet._backend.leader._quiet.ended)
             return t.get(1)["n"]
 
     with new_accounts(tmp_path) as tablet:
@@ -174,7 +174,7 @@ def test_a_loop_of_transactions_lets_a_waiting_writer_in(tmp_path, pool):
 def test_closing_wakes_a_transaction_that_waits(tmp_path, pool):
     with new_accounts(tmp_path) as tablet, contextlib.suppress(TabletClosed), tablet.transaction():
         waiting = pool.submit(transfer, tablet)
-        wait_until(lambda: tablet._leader._quiet.ended)
+        wait_until(lambda: tablet._backend.leader._quiet.ended)
         pool.submit(tablet.close).result(WAIT_S)
         assert isinstance(waiting.exception(WAIT_S), TabletClosed)
 

@@ -130,7 +130,7 @@ def test_a_transactions_memrowset_is_active_whatever_the_tablet_has_flushed(tmp_
     with Tablet.create(tmp_path, client_of(SCHEMA), tablet_id=TABLET_ID, maintenance="manual") as tablet:
         tablet.new_session("sync").apply(tablet.new_insert({"k": 0, "v": "plain"}))
         tablet.flush()
-        last = tablet._port.log.last
+        last = tablet._backend.sink.log.last
     log = TransactionLog(SCHEMA, last.index + 1, last.term, replay(tmp_path).report.applied_timestamp + 1)
     log.begin(7, 1, 2)
     log.finalize(7)

@@ -114,7 +114,7 @@ def test_a_segment_that_the_log_removes_during_its_read_is_no_problem(tmp_path, 
 
 def test_a_block_that_a_compaction_removes_during_its_read_is_no_problem(tmp_path):
     with new_tablet(tmp_path) as tablet:
-        items = sorted(tablet_listing(*tablet._holder.files)())
+        items = sorted(tablet_listing(*tablet._backend.holder.files)())
         reader = DiskReader(None, lambda _: tablet.compact())
         assert not any(problem_of(item, reader) for item in items)
         assert items[0].version() is None

@@ -121,7 +121,7 @@ def test_a_diff_scan_and_a_change_of_direction_are_refused(filled: tuple[Tablet,
 
 @pytest.mark.parametrize("is_ranked", [False, True])
 def test_an_abandoned_scan_frees_its_stores_without_the_garbage_collector(filled, is_ranked) -> None:
-    rows = filled[0]._rows
+    rows = filled[0]._backend.rows
     snapshot, view = rows.read_point(rows.latest)
     plan = ScanPlan(view.rowsets, view.memrowsets, view.schema, snapshot, pulses=True, holdings={})
     scan = RankedScan(plan, [Ranking((SortColumn("c_int8"),), 3)]) if is_ranked else DescendingScan(plan)

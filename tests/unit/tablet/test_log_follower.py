@@ -44,7 +44,7 @@ class Follower:
         self.commits: dict[int, bytes] = {}
 
     def catch_up(self, leader: Tablet) -> None:
-        rows, last = self.tablet._rows, leader.log.last.index
+        rows, last = self.tablet._backend.rows, leader.log.last.index
         follower = LogFollower(LoggedWrites(rows.applier))
         while self.done < last:
             for part in leader.log.read_batches(self.done + 1, last, 5000):
@@ -93,7 +93,7 @@ def test_a_thread_that_may_not_wait_stops_before_the_first_write_whose_keys_it_c
             for key in range(10):
                 session.apply(tablet.new_insert((key, "old")))
         tablet.flush()
-        applier, batch = tablet._rows.applier, batch_of(log)
+        applier, batch = tablet._backend.rows.applier, batch_of(log)
         follower = LogFollower(LoggedWrites(applier))
         assert follower.apply(batch, 1, 4, 0, 1).last == 2
         assert follower.apply(batch, 3, 4, 0, 1) is None

@@ -145,7 +145,8 @@ def test_blocks_of_the_current_view_are_safe_between_a_commit_and_its_new_view(
 
     def delete_then_install(make: Any) -> None:
         maintenance.delete_orphans()        # as a step of another thread does when it ends
-        in_view = {found.block_id for rowset in tablet._rows.view.rowsets for found in rowset_blocks(rowset.message)}
+        in_view = {found.block_id for rowset in tablet._backend.rows.view.rowsets
+                   for found in rowset_blocks(rowset.message)}
         assert in_view <= maintenance._blocks.live_blocks().keys()
         install(make)
 

@@ -192,7 +192,7 @@ def test_a_snapshot_without_its_history_is_refused(tmp_path: Path) -> None:
         position = tablet.scanner().ordered().position
         write(tablet, "delete", KEYS[1:3])
         tablet.flush()
-        tablet._rows.move_history_mark()
+        tablet._backend.rows.move_history_mark()
         with pytest.raises(InvalidArgument, match="history mark"):
             tablet.scanner().resume(position).open()
 
@@ -207,7 +207,7 @@ def test_a_position_lasts_as_long_as_history_does_also_after_weeks_without_a_wri
         position = tablet.scanner().ordered().position
         write(tablet, "upsert", [(*key, 99) for key in KEYS])
         tablet.flush()
-        assert tablet._rows.move_history_mark() > 0
+        assert tablet._backend.rows.move_history_mark() > 0
         assert list(tablet.scanner().resume(position)) == whole
 
 

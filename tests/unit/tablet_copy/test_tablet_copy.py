@@ -200,7 +200,7 @@ def test_a_flush_between_reading_superblock_and_log_makes_both_be_read_again(tmp
             tablet.maintenance.flush_memory()
             writer.write(tablet, 4)
 
-        tablet._holder._log = Between(tablet.log, flush_and_write)        # type: ignore[assignment]
+        tablet._backend.holder._log = Between(tablet.log, flush_and_write)        # type: ignore[assignment]
 
         async def run() -> None:
             async with serving(tablet) as source:

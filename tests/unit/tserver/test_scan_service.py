@@ -257,7 +257,7 @@ def test_lists_become_keys_only_within_bounds_and_the_keys_are_charged(
         texts = [b"%*d" % (text_bytes, i) for i in range(text_count)]
         scan.column_predicates.add(column="k1", in_list={"values": texts})
         scan.column_predicates.add(column="k2", in_list={"values": [struct.pack("<i", i) for i in range(number_count)]})
-        keys = selection_of(scan, tablet._rows.view, ordered=False).keys
+        keys = selection_of(scan, tablet._backend.rows.view, ordered=False).keys
         assert (keys and len(keys)) == key_count
         assert NewScan(scan, EmbeddedReadable(tablet), False).values_bytes > (key_count or 0) * VALUE_BYTES
 
@@ -333,7 +333,7 @@ def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_only_resident_
 
 
 def test_a_bound_is_found_in_cached_key_blocks_as_it_is_in_the_file(tablet: Tablet) -> None:
-    rowset = tablet._rows.view.rowsets[1]
+    rowset = tablet._backend.rows.view.rowsets[1]
     keys = [encode_key(tablet.schema, [cell(row)]) for row in (-1, 0, 1, 2, 255, 256, 5999, 6000)]
     every_key = [encode_key(tablet.schema, [cell(row)]) for row in range(1, 6000, 2)]
     rowset.finder().first_row(keys[2])

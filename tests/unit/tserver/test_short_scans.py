@@ -104,7 +104,7 @@ def served_count(tablet: Tablet, requests: Iterator[bytes]) -> int:
 
 def open_files(tablet: Tablet) -> None:
     """Prepare the rowsets for point reads, as a worker does at their first scan."""
-    view = tablet._rows.view
+    view = tablet._backend.rows.view
     for rowset in view.rowsets:
         rowset.stored_rows(view.layout)
 

@@ -19,6 +19,7 @@ from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
+from kudu_storage.embedded.tablet import SharedTablet
 from kudu_storage.errors import DiskError, InvalidArgument, WrongType
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.wal import log_directory
@@ -63,9 +64,10 @@ def test_a_guest_may_know_the_data_directories_by_other_paths(tmp_path):
     where = {"fs_data_dirs": [tmp_path / "data"]}
     Tablet.create(tmp_path / "wal", people_schema(), table_name="pets", **where).close()
     with Tablet.create(tmp_path / "wal", people_schema(), table_name="people", shared=True, **where) as owner:
-        arguments = {**owner._membership.link.arguments, "tablet_id": None, "table_name": "pets",
+        backend = owner._backend
+        arguments = {**backend._membership.link.arguments, "tablet_id": None, "table_name": "pets",
                      "fs_data_dirs": ["/no/such/mount"]}
-        with type(owner)(owner._roots, owner.path, arguments, owner._log_options, 1000, WAIT_S) as guest:
+        with SharedTablet(backend.roots, owner.path, arguments, backend._log_options, 1000, WAIT_S) as guest:
             assert guest.table_name == "pets"
 
 

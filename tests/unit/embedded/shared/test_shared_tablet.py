@@ -215,7 +215,7 @@ def test_a_guest_buffers_rows_without_waiting_for_the_owner(owner, guest, monkey
     add_age(owner)
     assert guest.count() == 0
     with guest.new_session() as session, monkeypatch.context() as patch:
-        patch.setattr(guest._membership.link, "submit", None)
+        patch.setattr(guest._backend._membership.link, "submit", None)
         session.apply(guest.new_insert((1, "Ada", 36)))
     assert owner.get(1) == (1, "Ada", 36)
 
@@ -346,7 +346,7 @@ def test_a_change_stream_continues_with_the_next_owner(owner, guest):
 
 def test_a_failed_tablet_is_reopened_by_the_next_call(owner, guest):
     for key, tablet in enumerate([owner, guest, owner]):
-        owner._membership.local.log.writer.poison(errno.EIO)
+        owner._backend._membership.local.log.writer.poison(errno.EIO)
         tablet.insert_arrow(people([key]))
         assert guest.count() == owner.count() == key + 1
 
@@ -354,7 +354,7 @@ def test_a_failed_tablet_is_reopened_by_the_next_call(owner, guest):
 def test_a_scan_outlives_an_owner_whose_timestamps_are_ahead_of_the_clock(owner, guest, monkeypatch):
     """They are so after a crash."""
     monkeypatch.setattr("kudu_storage.embedded.shared.tablet_service._PART_BYTES", 1)
-    owner._own._leader._clock.observe(owner.now() + from_micros(3600 * 10**6))
+    owner._backend._own.leader._clock.observe(owner.now() + from_micros(3600 * 10**6))
     owner.insert_arrow(people(range(20)))
     rows = iter(guest.scanner().set_batch_rows(4))
     first = next(rows)
@@ -371,7 +371,7 @@ def test_change_streams_outlive_a_failed_tablet(owner, guest):
                 while not isinstance(mirror.apply(next(stream)), Upserted) or len(mirror.rows()) <= key:
                     pass
                 assert [row[0] for row in mirror.rows()] == list(range(key + 1))
-            owner._membership.local.log.writer.poison(errno.EIO)
+            owner._backend._membership.local.log.writer.poison(errno.EIO)
 
 
 # -- the socket --------------------------------------------------------------------------------------------------------
@@ -418,4 +418,4 @@ def test_readers_and_anchors_of_the_log_go_on_with_the_next_owner(tmp_path):
             for iterator in follower, mail:
                 assert [next(iterator).index for _ in range(end)] == list(range(2, end + 2))
             mail.commit()
-            wait_until(lambda: "audit" in [anchor.owner for anchor in guest._own.log.anchors.holders()])
+            wait_until(lambda: "audit" in [anchor.owner for anchor in guest._backend._own.log.anchors.holders()])

@@ -127,10 +127,10 @@ def test_the_next_owner_only_looks_up_a_write_that_was_announced_and_given_up(ow
 
 def test_a_response_that_cannot_be_read_fails_its_call_and_no_later_one(owner, guest, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(wait_until(lambda: guest._membership.link._receiver), "_handle", None)
+        patch.setattr(wait_until(lambda: guest._backend._membership.link._receiver), "_handle", None)
         with pytest.raises((OutcomeUnknown, TypeError)):
             guest.log.drop_consumer("missing")
-    wait_until(lambda: not guest._membership.link._has_thread)
+    wait_until(lambda: not guest._backend._membership.link._has_thread)
     assert guest.get(1) == (1, "first")
 
 

@@ -29,7 +29,7 @@ class Closable(Protocol):
     def close(self) -> None: ...
 
 
-class TabletLog:
+class WalSink:
     """Implements tablet.ports.LogSink over a Log. It also owns `lock`."""
 
     def __init__(self, log: Log, cmeta_path: Path, server_uuid: str, lock: Closable | None = None,
@@ -148,9 +148,6 @@ class TabletLog:
 
     def promise(self, time: int) -> None:
         self._read_times.promise(time)
-
-    def stats(self) -> dict[str, Any]:
-        return self.log.stats()
 
     def close(self) -> None:
         with uninterrupted:

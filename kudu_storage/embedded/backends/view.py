@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 from kudu_storage._native.applying.targets import LiveRows, RowStore
 from kudu_storage._native.base.step_lock import StepLock
@@ -29,7 +29,7 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.opid import AppliedPoint, OpId
 from kudu_storage.common.times import Duration
-from kudu_storage.embedded.read_api import TabletReading
+from kudu_storage.embedded.backends.reading import InProcessBackend
 from kudu_storage.errors import (
     Collected,
     InvalidArgument,
@@ -50,7 +50,7 @@ from kudu_storage.replay.files_version import Attempts, FileIdentity, FilesVersi
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import RowsToRead, rows_to_read
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
-from kudu_storage.table.conditions import version_column_id
+from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.tablet.scans.local_opener import LocalOpener
 from kudu_storage.tablet.scans.scanner import ScanOpener
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
@@ -203,35 +203,34 @@ def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: FileIdentit
         raise
 
 
-class TabletView(TabletReading):
+class ReadOnlyTabletBackend(InProcessBackend):
     """A tablet as it was when it was last opened or refreshed. It is thread-safe."""
 
     def __init__(self, roots: ServerRoots, tablet_id: str, *, cache_bytes: int, history_seconds: int | None) -> None:
-        self._roots = roots
         self._log: Log | None = None
         self._refreshing = StepLock("refresh()", held_long=True)
         self._take: Callable[[], FixedRows] = lambda: take_rows(roots, tablet_id, BlockCache(cache_bytes),
                                                                 history_seconds)
         with uninterrupted:
             now = self._take()
-            TabletReading.__init__(self, str(roots.wal_root), now, now)
+            super().__init__(roots, now, now)
 
     def refresh(self) -> None:
         """Update the view to include later writes, which costs as much as opening. Open scans keep their old view.
 
         Raises the same errors as `Tablet.open()`, in which case the view is unchanged.
         """
-        self._rows.require_usable()         # before the lock, which a thread of a parent process may have had
+        self.rows.require_usable()         # before the lock, which a thread of a parent process may have had
         with uninterrupted, self._refreshing:
-            self._rows.require_usable()
+            self.rows.require_usable()
             now = self._take()      # scans hold the files of the one before, as long as they need them
             self._use(now, now)
             log, self._log = self._log, None
             if log is not None:
                 log.close()
 
-    def _close(self, left_by: str | None) -> None:
-        if not self._rows.is_of_this_process:
+    def close(self, left_by: str | None) -> None:
+        if not self.rows.is_of_this_process:
             return
         self._now.check_outside()
         with uninterrupted, self._refreshing:
@@ -241,13 +240,13 @@ class TabletView(TabletReading):
 
     @property
     def _now(self) -> FixedRows:
-        """Return `_rows`, narrowed to the type that it has in this class."""
-        assert isinstance(self._rows, FixedRows)
-        return self._rows
+        """Return `rows`, narrowed to the type that it has in this class."""
+        assert isinstance(self.rows, FixedRows)
+        return self.rows
 
     def _has_lost(self, point: AppliedPoint) -> bool:
         """The point may be newer than this view, so the log is read as it is now. A replica with peers may lag."""
-        rows, files = self._now, self._roots.tablet(self.tablet_id)
+        rows, files = self._now, self.roots.tablet(self.tablet_id)
         with Log.open(files.log_dir or files.wal_dir, read_only=True) as log:
             lineage = Lineage(rows.term_starts, log)
             with suppress(Collected):       # the writer's log GC was faster
@@ -255,9 +254,9 @@ class TabletView(TabletReading):
             return lineage.contradicts(point) or (
                 rows.is_sole_voter and max(log.last.index, rows.applied_index) < point.op_index)
 
-    def _scan_opener(self) -> ScanOpener:
+    def scan_opener(self) -> ScanOpener:
         """A scanner reads the view as it is when the scan is opened."""
-        self._rows.require_usable()
+        self.rows.require_usable()
         return LocalOpener(lambda: self._source)
 
     def __repr__(self) -> str:
@@ -267,21 +266,19 @@ class TabletView(TabletReading):
 
     @property
     def table_name(self) -> str:
-        """The name of the tablet's table."""
         return self._now.table_name
 
     @property
     def log(self) -> Log:
         """The tablet's log, also read-only. It is a separate view, taken at the first access after `refresh()`."""
-        self._rows.require_usable()
+        self.rows.require_usable()
         log = self._log
         if log is None:
-            files = self._roots.tablet(self.tablet_id)
+            files = self.roots.tablet(self.tablet_id)
             log = self._log = Log.open(files.log_dir or files.wal_dir, read_only=True)
         return log
 
     def stats(self) -> dict[str, Any]:
-        """Return counts and sizes by name."""
         rows = self._now
         view = rows.view
         return {
@@ -291,7 +288,13 @@ class TabletView(TabletReading):
             "log": self.log.stats(), "block_cache": rows.cache.stats(),
         }
 
-    def _refusal(self, what: str) -> KuduStorageError:
+    def version_column(self) -> str | None:
+        return version_column_name(self.schema, self._now.version_column_id)
+
+    def writer(self) -> NoReturn:
+        raise self.refusal("a write")
+
+    def refusal(self, what: str) -> KuduStorageError:
         if self.closed:
             return TabletClosed("the tablet is closed", advice="Tablet.open()")
         return ReadOnly(f"{what}: the tablet was opened with read_only=True", path=self.path,

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kudu_storage.embedded.tablet_log import check_one_voter
+from kudu_storage.embedded.backends.log_sink import check_one_voter
 from kudu_storage.errors import NotFound, Unsupported
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles

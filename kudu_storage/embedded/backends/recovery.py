@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.tablet_log import TabletLog
+from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.local_replica.lifecycle.recovery import (
@@ -19,7 +19,7 @@ from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
 
-def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: TabletLog, *,
+def leader_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, port: WalSink, *,
               history_seconds: int | None = None, limits: RowLimits | None = None) -> SoleLeader:
     """Build the rows with rows_of(), and return their leader."""
     rows = rows_of(superblock, recovered, metadata, port.log, history_seconds=history_seconds, limits=limits)
@@ -35,7 +35,7 @@ def _part_of_a_table(superblock: Superblock) -> str | None:
 
 
 def commit_pending(leader: SoleLeader, recovered: RecoveredRows, superblock: Superblock, metadata: TabletMetadata,
-                   port: TabletLog) -> None:
+                   port: WalSink) -> None:
     """Commit and apply the pending operations, as a server that is the only voter does. Raises Unsupported."""
     for operation in recovered.pending:
         if operation.op_type not in (NO_OP, WRITE_OP, ALTER_SCHEMA_OP):

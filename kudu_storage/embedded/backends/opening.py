@@ -1,0 +1,155 @@
+"""Opens a tablet for writing in this process, for `Tablet` or for the owner of a shared tablet.
+
+B1  Opening first recovers the log (a torn tail is truncated and synced), then replays it. The log is not rewritten
+    (internals/tablet.C5).
+B2  Operations without a COMMIT are committed and applied before any read, as on a server that is the only voter: a new
+    term begins, its NO_OP becomes durable, and then they are applied in order. Each gets its COMMIT.
+B3  New stores get ids above all ids in the superblock and the log (internals/tablet.C4).
+B4  The data directories are locked with Kudu's locks, and the log with this package's, so only one process, ours or
+    Kudu's, uses them at a time. Within this process, the tablets of a file system share its block store.
+B5  The first tablet to open deletes the blocks that a crashed operation provably left behind (internals/tablet.C1).
+B6  Opening, creating and closing are atomic with respect to signals: a handler's exception is raised after they finish,
+    or during replay, in which case the tablet is closed. It ends the waits in close(), but closing completes.
+"""
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.embedded.backends.layout import new_tablet
+from kudu_storage.embedded.backends.local import LocalTabletBackend
+from kudu_storage.embedded.backends.log_sink import Closable, WalSink
+from kudu_storage.embedded.backends.openable import cmeta_of, openable_superblock
+from kudu_storage.embedded.backends.options import (
+    Options,
+    TabletSettings,
+    log_options,
+)
+from kudu_storage.embedded.backends.overdue import run_overdue_maintenance
+from kudu_storage.embedded.backends.recovery import commit_pending, leader_of
+from kudu_storage.embedded.backends.which_tablet import check_same
+from kudu_storage.embedded.expiry.thread import wait_for_ending
+from kudu_storage.embedded.expiry.ttl import Ttl
+from kudu_storage.fs.file_system import server_instance
+from kudu_storage.fs.files.key_providers import provider_of
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.fs.superblock import Superblock
+from kudu_storage.fs.tenancy import open_tenant
+from kudu_storage.local_replica.copy.held_files import FileHolder
+from kudu_storage.local_replica.lifecycle.open_checks import check_group
+from kudu_storage.local_replica.lifecycle.recovery import lacks_alteration, log_lost_alteration
+from kudu_storage.replay.recovered_rows import recover_rows
+from kudu_storage.replay.rowsets_on_disk import age_of_history
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.conditions import version_column_id
+from kudu_storage.tablet.maintenance.operations import Maintenance
+from kudu_storage.tablet.scheduler import process_scheduler, wait_for_dropped
+from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
+from kudu_storage.tablet.stores.metadata import TabletMetadata
+from kudu_storage.wal.log import Log
+
+_log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
+_User = TypeVar("_User", bound=Closable)
+
+
+def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema: Schema, table_name: str,
+                 tablet_id: str | None, history_seconds: int | str | None, data_dir_count: int, disk: Disk | None,
+                 options: Options) -> _User:
+    """Create a tablet's files, and call `open_tablet` with its id."""
+    history_seconds = HISTORY_SECONDS_DEFAULT if history_seconds is None else checked_history_seconds(history_seconds)
+    with uninterrupted, new_tablet(
+            roots, schema, table_name=table_name, tablet_id=tablet_id, disk=disk, history_seconds=history_seconds,
+            compression=options.get("compression", "lz4"), data_dir_count=data_dir_count,
+            version_column=options.get("version_column"), provider=provider_of(options.get("key"))) as made:
+        return open_tablet(made)
+
+
+def open_local(user_of: Callable[[LocalTabletBackend], _User], roots: ServerRoots, disk: Disk | None, options: Options,
+               tablet_id: str, wanted: Schema | None = None, *,
+               before_scheduling: Callable[[_User], object] | None = None) -> _User:
+    """Open a tablet, and return the object that `user_of` makes for its backend.
+
+    Args:
+        wanted: The columns that the tablet must have.
+        before_scheduling: Called before the maintenance manager can run log GC.
+    """
+    with uninterrupted:
+        wait_for_ending(tablet_id)
+        wait_for_dropped(tablet_id)
+        settings = TabletSettings.of(options)
+        backend = _open_files(roots, tablet_id, disk, options, settings)
+        try:
+            user = user_of(backend)
+            if settings.in_background and not backend.leader.is_read_only:
+                scheduler = process_scheduler()
+                if scheduler.policy.enabled:
+                    backend.log._backend.writable().record_anchors()
+                    run_overdue_maintenance(backend.log, backend.maintenance, backend.maintained, scheduler.policy)
+                if before_scheduling is not None:
+                    before_scheduling(user)
+                backend.join_scheduler(scheduler)
+        except BaseException:
+            backend.sink.close()
+            raise
+        try:
+            if wanted is not None:
+                check_same(backend.schema, wanted, backend.path)
+            backend.require_version_column(options.get("version_column"))
+            if (ttl := Ttl.of(options.get("ttl"))) is not None:
+                backend.expire_by(ttl)
+            backend.scrub_by(options)
+        except BaseException:
+            user.close()
+            raise
+        return user
+
+
+def _open_files(roots: ServerRoots, tablet_id: str, disk: Disk | None, options: Options, settings: TabletSettings
+                ) -> LocalTabletBackend:
+    uuid = server_instance(roots).uuid
+    files = roots.tablet(tablet_id)
+    tenant = open_tenant(roots, tablet_id, disk=disk)
+    try:
+        superblock = openable_superblock(files, uuid)
+        check_group(superblock, tenant.directories, roots)
+        _warn_if_overruled(settings.history_seconds, superblock)
+        log = Log.open(files.wal_dir, tablet_id=files.tablet_id, schema=superblock.schema,
+                       schema_version=superblock.schema_version, disk=disk, **log_options(options))
+    except BaseException:
+        tenant.close()
+        raise
+    sink = WalSink(log, cmeta_of(files), uuid, tenant, disk)
+    blocks = tenant.blocks
+    try:
+        assert files.superblock_path is not None
+        metadata = TabletMetadata(files.superblock_path, superblock.message, blocks, disk=disk)
+        metadata.check_directories()
+        cache = BlockCache(settings.block_cache_bytes)
+        recovered = recover_rows(files, blocks, cache)
+        if lacks_alteration(superblock, recovered):
+            log_lost_alteration(superblock, recovered, log, sink.lead())
+            recovered = recover_rows(files, blocks, cache)
+        leader = leader_of(superblock, recovered, metadata, sink, history_seconds=settings.history_seconds,
+                           limits=settings.limits)
+        if recovered.pending:
+            commit_pending(leader, recovered, superblock, metadata, sink)
+        recovered.rows.share()
+        leader.version_column_id = version_column_id(metadata.message.extra_config)
+        maintenance = Maintenance(leader, metadata, blocks, cache, target_rowset_bytes=settings.rowset_bytes)
+        tenant.delete_garbage()
+        maintenance.clean_up()
+        return LocalTabletBackend(roots, leader, sink, maintenance, FileHolder(metadata, log, cmeta_of(files), blocks))
+    except BaseException:
+        sink.close()
+        raise
+
+
+def _warn_if_overruled(history_seconds: int | None, superblock: Superblock) -> None:
+    kept_seconds = age_of_history(superblock, history_seconds).seconds
+    if history_seconds not in (None, kept_seconds):
+        _log.warning("tablet %s: history_seconds=%d has no effect, because the table has its own setting of %d; "
+                     "call set_history_seconds() to change that", superblock.tablet_id, history_seconds, kept_seconds)

@@ -1,0 +1,31 @@
+"""What transactions and SQL use of the `Tablet` that has made them. A program's subclass may override these methods."""
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from kudu_storage.embedded.backends.base import TabletBackend
+    from kudu_storage.schema.schema import Schema
+    from kudu_storage.table.methods import OnError
+    from kudu_storage.table.outcomes import WriteReport
+    from kudu_storage.table.predicates import Column, Predicates
+    from kudu_storage.tablet.scans.scanner import Scanner
+
+
+class PublicTablet(Protocol):
+    _backend: TabletBackend
+    path: str
+    tablet_id: str
+
+    @property
+    def schema(self) -> Schema: ...
+    @property
+    def table_name(self) -> str: ...
+    @property
+    def closed(self) -> bool: ...
+    def __getitem__(self, column: str | int) -> Column: ...
+    def scanner(self) -> Scanner: ...
+    def scan(self, where: Predicates | None, columns: str | Sequence[str] | None, limit: int | None) -> Scanner: ...
+    def apply_arrow(self, data: Any, op: str = ..., *, on_error: OnError, error_limit: int = ...) -> WriteReport: ...
+    def new_table_alterer(self) -> Any: ...

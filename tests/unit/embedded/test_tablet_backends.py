@@ -1,0 +1,78 @@
+"""What programs see of `Tablet` is the same with each backend: signatures, subclasses, refusals and pickles."""
+from __future__ import annotations
+
+import inspect
+import pickle
+
+import pytest
+
+from kudu_storage import AsyncTablet, Tablet, schema_of
+from kudu_storage.errors import InvalidArgument, ReadOnly
+
+SCHEMA = schema_of({"id": "int64 key", "n": "int64"})
+
+
+def test_open_and_its_twins_name_each_option(tmp_path):
+    with pytest.raises(InvalidArgument, match="unknown option 'colour'") as raised:
+        Tablet.open(tmp_path, colour="red")
+    opening, creating, awaited = (inspect.signature(method).parameters
+                                  for method in (Tablet.open, Tablet.create, AsyncTablet.open))
+    assert opening == awaited
+    for name in raised.value.advice.split(", "):
+        assert opening[name].annotation == creating[name].annotation
+
+
+def test_a_subclass_sees_the_calls_between_public_methods(tmp_path):
+    calls = []
+
+    class Own(Tablet):
+        @classmethod
+        def create(cls, path, schema, **options):
+            calls.append({name: options[name] for name in options.keys() & {"ttl", "durability", "compression"}})
+            return super().create(path, schema, **options)
+
+        def transaction(self, **options):
+            calls.append("transaction")
+            return super().transaction(**options)
+
+        def alter(self, alterer, **options):
+            calls.append("alter")
+            return super().alter(alterer, **options)
+
+        def scanner(self):
+            calls.append("scanner")
+            return super().scanner()
+
+    with Own.open(tmp_path, create=SCHEMA, ttl=None, durability="fsync") as tablet:
+        with tablet.atomic_batch() as batch:
+            batch.insert((1, 1))
+        assert tablet.add_missing_columns({"more": "string"}).delete_where(tablet["n"] == 1) == 1
+    assert calls == [{"ttl": None, "durability": "fsync"}, "transaction", "alter", "scanner"]
+
+
+def test_a_read_only_tablet_names_the_method_that_it_refuses(tmp_path):
+    Tablet.create(tmp_path, SCHEMA).close()
+    by_argument_count = ("new_session new_table_alterer flush compact expire_rows transaction",
+                         "apply_arrow upsert_arrow insert_arrow delete_arrow delete_where alter hold_files "
+                         "set_history_seconds add_missing_columns", "update_where increment")
+    with Tablet.open(tmp_path, read_only=True) as view:
+        for count, names in enumerate(by_argument_count):
+            for name in names.split():
+                with pytest.raises(ReadOnly, match=name):
+                    getattr(view, name)(*[None] * count)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("module", [b"kudu_storage.shared.tablet", b"kudu_storage.embedded.shared.tablet"])
+def test_an_earlier_pickle_of_a_shared_tablet_loads(tmp_path, module):
+    with Tablet.create(tmp_path, SCHEMA, shared=True) as tablet:
+        tablet.insert((1, 2))
+        arguments = pickle.dumps(tablet, 0).partition(b"\nSharedTablet\n")[2]
+        with pickle.loads(b"c" + module + b"\nSharedTablet\n" + arguments) as loaded:
+            assert isinstance(loaded, Tablet) and loaded.get(1) == (1, 2)
+
+
+def test_the_logger_of_opening_keeps_its_name(tmp_path, caplog):
+    Tablet.create(tmp_path, SCHEMA).close()
+    Tablet.open(tmp_path, history_seconds=5).close()
+    assert [record.name for record in caplog.records] == ["kudu_storage.embedded_tablet.tablet"]
