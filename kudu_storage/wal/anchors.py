@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from types import TracebackType
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal, Protocol, get_args
 
 from sortedcontainers import SortedDict
 
@@ -54,6 +54,13 @@ class AnchorInfo:
         return asdict(self)
 
 
+class _Registry(Protocol):
+    """An AnchorRegistry, or what stands for that of another process."""
+
+    def _move(self, anchor: Anchor, index: int) -> None: ...
+    def _drop(self, anchor: Anchor) -> None: ...
+
+
 @unlisted("kind")
 class Anchor:
     """One holder's claim on the log. Created by `AnchorRegistry.register()`; release it, or use it as a context
@@ -62,7 +69,7 @@ class Anchor:
 
     __slots__ = ("_index", "_kept_by", "_serial", "_since", "kind", "owner")
 
-    def __init__(self, registry: AnchorRegistry, serial: int, index: int, owner: str, kind: AnchorKind,
+    def __init__(self, registry: _Registry, serial: int, index: int, owner: str, kind: AnchorKind,
                  since: float) -> None:
         # _index and _since are written under the registry's lock. The thread that pops the registry
         # releases the anchor: the pop is one atomic step.
@@ -115,7 +122,7 @@ class Anchor:
             registry._drop(self)
             return True
 
-    def _registry(self) -> AnchorRegistry | None:
+    def _registry(self) -> _Registry | None:
         try:
             return self._kept_by[0]
         except IndexError:

@@ -5,7 +5,7 @@ import math
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol, Self
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
@@ -13,17 +13,20 @@ from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared.call import Call
+from kudu_storage.embedded.shared.link import Link
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
 
-if TYPE_CHECKING:
-    from kudu_storage.embedded.shared.tablet_log import TabletLog
-
 _WAIT_SLICE_S: Final = 1.0      # The owner's thread that waits for a reader ends at most so long after the reader.
 
 
-def read_entries(log: TabletLog, from_index: int | None, max_bytes: int | None) -> Iterator[Entry]:
+class _LinkedLog(Protocol):
+    @property
+    def _link(self) -> Link[Any]: ...
+
+
+def read_entries(log: _LinkedLog, from_index: int | None, max_bytes: int | None) -> Iterator[Entry]:
     """Like Log.read(). The first part is read at once, so that a wrong index is refused by this call."""
     def parts(entries: list[Entry], left_bytes: float) -> Iterator[Entry]:
         while entries:
@@ -40,21 +43,21 @@ def read_entries(log: TabletLog, from_index: int | None, max_bytes: int | None) 
 
 
 class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
-    """What `tail()` returns in a guest. Use it from one thread or task at a time.
+    """What `tail()` returns in a guest. Use it from one thread or task at a time."""
 
-    Args:
-        after: The index and timestamp of the entry before `from_index`, if the caller has read it.
-    """
-
-    def __init__(self, log: TabletLog, from_index: int | None, timeout: Duration | None,
-                 after: tuple[int, int] | None = None) -> None:
-        self._log: TabletLog | None = log       # None once it has ended
-        self._index, self._after = from_index, after
+    def __init__(self, log: _LinkedLog, from_index: int | None, timeout: Duration | None) -> None:
+        self._log: _LinkedLog | None = log       # None once it has ended
+        self._index = from_index
+        self._after: tuple[int, int] | None = None      # the index and timestamp of the entry that was read last
         self._timeout = seconds_of(timeout)
         self._part: deque[Entry] = deque()
         self._has_begun = False
         self._is_awaited = False
         self._pacer = Pacer()
+
+    def begin_after(self, index: int, timestamp: int) -> Self:
+        self._index, self._after = index + 1, (index, timestamp)
+        return self
 
     def close(self) -> None:
         """Release the log. Further iteration ends at once."""

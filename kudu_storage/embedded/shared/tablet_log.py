@@ -2,16 +2,14 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import operator
 import time
-from collections.abc import Callable, Iterator
-from typing import Any, Final, cast
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
 from kudu_storage._native.wal.entries import Entry
 from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.refusals import refuse
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared import log_service
@@ -22,14 +20,16 @@ from kudu_storage.embedded.shared.membership import Membership
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
 from kudu_storage.process.event_loop import current_loop
-from kudu_storage.wal.anchors import Anchor, AnchorRegistry
+from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.asyncio_support import within
+from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import FSYNC, LogOptions
+from kudu_storage.wal.retention import GcPlan, GcResult, SegmentFacts
 from kudu_storage.wal.stopped_waits import unless_stopped
-from kudu_storage.wal.tail_reader import LogFollower
+from kudu_storage.wal.tail_reader import EntryFollower
 
 _OWNER_PATIENCE_S: Final = 5.0      # A backup also works while the owner is stopped.
 _LOOP_PATIENCE_S: Final = 0.25      # for the owner, before an event loop reads the files instead
@@ -37,9 +37,10 @@ _REPORTS: Final = (*log_service.PROPERTIES, "consumers", "stats")
 
 
 class _LinkedBackend(LogBackend):
-    def __init__(self, membership: Membership[Any], path: str, given_path: str) -> None:
+    def __init__(self, membership: Membership[Any], path: str, given_path: str, options: LogOptions) -> None:
         super().__init__(path, given_path)
-        self._membership = membership
+        self._membership: Membership[LogService] = membership
+        self._options = options
 
     @property
     def is_closed(self) -> bool:        # type: ignore[override]
@@ -48,23 +49,18 @@ class _LinkedBackend(LogBackend):
     def refusal(self, what: str) -> KuduStorageError:
         return Unsupported(f"{what} is not available for the log of a shared tablet", path=self.path)
 
-
-class TabletLog(Log):
-    """It has the methods of `Log` that do not write entries, and can be used after a fork."""
-
-    def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
-        self._membership: Membership[LogService] = membership
-        super().__init__(_LinkedBackend(membership, real_directory, directory))
-        self._options = options
-
-    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
-        return getattr, (vars(self)["_shared_tablet"], "log")
-
     @property
     def _link(self) -> Link[LogService]:
         return self._membership.link
 
-    def _record_end(self) -> None:
+    def describe(self) -> str:
+        role = "closed" if self.is_closed else "shared" if self._link.local is None else "shared, owned by this process"
+        return f"{role}, {self._options.durability_text}"
+
+    def holder_pid(self) -> int | None:
+        return owner_pid(self._link.directory)
+
+    def record_end(self) -> None:
         if self._options.durability == FSYNC:
             return
         with contextlib.suppress(KuduStorageError):
@@ -72,6 +68,64 @@ class TabletLog(Log):
                 service.log._record_end()
             else:
                 self._link.call("log", "sync", (), {}, timeout=_OWNER_PATIENCE_S)
+
+    def forward(self, name: str, *arguments: Any) -> Any:
+        if (service := self._membership.local) is not None:
+            found = getattr(service.log, name)
+            return found if name in log_service.PROPERTIES else found(*arguments)
+        if name in _REPORTS:
+            return unless_stopped(lambda: self._link.call("log", name, (), {}), self.holder_pid, self.path)
+        return self._link.call("log", name, tuple(map(_plain, arguments)), {})
+
+    def stats(self) -> dict[str, Any]:
+        return {**self.forward("stats"), "path": self.given_path,
+                "sharing": unless_stopped(self._membership.status, self.holder_pid, self.path)}
+
+    @property
+    def last(self) -> OpId:
+        """In an event loop, this and `first_index` come from the files while the owner does not respond."""
+        return OpId(*self._from_owner_or_files("last"))
+
+    @property
+    def first_index(self) -> int:
+        return int(self._from_owner_or_files("first_index"))
+
+    def _from_owner_or_files(self, name: str) -> Any:
+        if self._membership.local is None and current_loop() is not None:
+            with contextlib.suppress(WaitTimeout):
+                return self._link.call("log", name, (), {}, timeout=_LOOP_PATIENCE_S)
+            # A guest may lack the permission to read them.
+            with contextlib.suppress(KuduStorageError), Log.open(self.path, read_only=True) as view:
+                return getattr(view, name)
+        return self.forward(name)
+
+    @property
+    def durable(self) -> OpId:
+        result: OpId = self.forward("durable")
+        return result
+
+    def consumers(self) -> dict[str, ConsumerLag]:
+        return dict(self.forward("consumers"))
+
+    def get(self, index: int) -> Entry:
+        result: Entry = self.forward("get", index)
+        return result
+
+
+class TabletLog(Log):
+    """It has the methods of `Log` that do not write entries, and can be used after a fork."""
+
+    def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
+        self._membership: Membership[LogService] = membership
+        self._linked = _LinkedBackend(membership, real_directory, directory, options)
+        super().__init__(self._linked)
+
+    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
+        return getattr, (vars(self)["_shared_tablet"], "log")
+
+    @property
+    def _link(self) -> Link[LogService]:
+        return self._membership.link
 
     def flush(self, timeout: Duration | None = None) -> None:
         link = self._link
@@ -92,27 +146,30 @@ class TabletLog(Log):
         self._link.call("flush_archive", timeout_s, timeout=timeout_s)
 
     def sync(self) -> None:
-        self._forward("sync")
+        self._linked.forward("sync")
         self._link.raise_unreported()
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
-    def last(self) -> OpId:
-        """In an event loop, this and `first_index` come from the files while the owner does not respond."""
-        return cast(OpId, self._from_owner_or_files("last"))
+    def term(self) -> int:
+        return int(self._linked.forward("term"))
+
+    @term.setter
+    def term(self, term: int) -> None:
+        if (service := self._membership.local) is not None:
+            service.log.term = term
+        else:
+            self._link.call("set_term", whole_number(term, "a term"))
 
     @property
-    def first_index(self) -> int:
-        return cast(int, self._from_owner_or_files("first_index"))
+    def may_have_lost_tail(self) -> bool:
+        return bool(self._linked.forward("may_have_lost_tail"))
 
-    def _from_owner_or_files(self, name: str) -> object:
-        if self._membership.local is None and current_loop() is not None:
-            with contextlib.suppress(WaitTimeout):
-                return self._link.call("log", name, (), {}, timeout=_LOOP_PATIENCE_S)
-            # A guest may lack the permission to read them.
-            with contextlib.suppress(KuduStorageError), Log.open(self._path, read_only=True) as view:
-                return getattr(view, name)
-        return self._forward(name)
+    def segments(self) -> list[SegmentFacts]:
+        return list(self._linked.forward("segments"))
+
+    def bytes_from(self, indexes: Sequence[int]) -> list[int]:
+        return list(self._linked.forward("bytes_from", indexes))
 
     async def alast(self, *, timeout: Duration | None = None) -> OpId:
         timeout_s = seconds_of(timeout)
@@ -120,7 +177,7 @@ class TabletLog(Log):
             return service.log.last
         call = self._link.submit("log", "last", (), {})
         await within(timeout_s, call.settled_or_withdrawn, "the owner of the shared directory")
-        return cast(OpId, call.result())
+        return OpId(*call.result())
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def read(self, from_index: int | None = None, max_bytes: int | str | None = None) -> Iterator[Entry]:
@@ -138,53 +195,47 @@ class TabletLog(Log):
             return service.log.read_batches(first, last, max_bytes)
         return list(self._link.call("read_batches", first, last, max_bytes))
 
-    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> EntryFollower:
         if (service := self._membership.local) is not None:
             return _keeping(self, service.log.tail(from_index, timeout))
-        return cast(LogFollower, GuestFollower(self, _index(from_index), timeout))
+        return GuestFollower(self, _index(from_index), timeout)
 
-    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> LogFollower:
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> EntryFollower:
         if (service := self._membership.local) is not None:
             return service.log._tail_after(index, timestamp, timeout)
-        return cast(LogFollower, GuestFollower(self, index + 1, timeout, (index, timestamp)))
+        return GuestFollower(self, None, timeout).begin_after(index, timestamp)
 
-    # -- the rest ------------------------------------------------------------------------------------------------------
+    # -- consumers and retention ---------------------------------------------------------------------------------------
+    def _consumer_position(self, name: str, from_index: int | None) -> int:
+        return int(self._linked.forward("_consumer_position", name, from_index))
+
+    def _commit_consumer(self, name: str, index: int, timestamp: int) -> None:
+        self._linked.forward("_commit_consumer", name, index, timestamp)
+
+    def drop_consumer(self, name: str) -> None:
+        self._linked.forward("drop_consumer", name)
+
+    def reset_consumer(self, name: str, index: int) -> None:
+        self._linked.forward("reset_consumer", name, index)
+
+    def reset_archive(self) -> None:
+        self._linked.forward("reset_archive")
+
+    def gc(self) -> GcResult:
+        result: GcResult = self._linked.forward("gc")
+        return result
+
+    def gc_plan(self) -> GcPlan:
+        result: GcPlan = self._linked.forward("gc_plan")
+        return result
+
     def anchor(self, index: int, owner: str) -> Anchor:
         if (service := self._membership.local) is not None:
             return service.log.anchor(index, owner)
         index = whole_number(index, "the index of an entry")
         handle = self._link.new_handle()
         self._link.keep(handle, "anchor", index, owner)
-        return Anchor(cast(AnchorRegistry, _GuestAnchor(handle)), handle.id, index, owner, "reader", time.time())
-
-    def stats(self) -> dict[str, Any]:
-        return {**self._forward("stats"), "path": self.path,
-                "sharing": unless_stopped(self._membership.status, self._holder_pid, self._path)}
-
-    def _holder_pid(self) -> int | None:
-        return owner_pid(self._link.directory)
-
-    def _forward(self, name: str, *arguments: Any, **options: Any) -> Any:
-        if (service := self._membership.local) is not None:
-            found = getattr(service.log, name)
-            return found if name in log_service.PROPERTIES else found(*arguments, **options)
-        if name in _REPORTS and not arguments and not options:
-            return unless_stopped(lambda: self._link.call("log", name, (), {}), self._holder_pid, self._path)
-        return self._link.call("log", name, tuple(map(_plain, arguments)),
-                               {name: _plain(value) for name, value in options.items()})
-
-    def _set_term(self, term: int) -> None:
-        if (service := self._membership.local) is not None:
-            service.log.term = term
-        else:
-            self._link.call("set_term", whole_number(term, "a term"))
-
-    def _refusal(self, what: str) -> KuduStorageError:
-        return self._backend.refusal(what)
-
-    def __repr__(self) -> str:
-        role = "closed" if self._closed else "shared" if self._link.local is None else "shared, owned by this process"
-        return f"<Log {self.path!r} {role}, {self._options.durability_text}>"
+        return Anchor(_GuestAnchor(handle), handle.id, index, owner, "reader", time.time())
 
 
 class _GuestAnchor:
@@ -202,24 +253,7 @@ class _GuestAnchor:
         self._handle.link.release(self._handle.id)
 
 
-def _forwarding(name: str) -> Callable[..., Any]:
-    def forward(self: TabletLog, *arguments: Any, **options: Any) -> Any:
-        return self._forward(name, *arguments, **options)
-
-    return forward
-
-
-for _name in (*log_service.QUICK_METHODS, *log_service.SLOW_METHODS, *log_service.UNREPEATABLE_METHODS):
-    if _name not in vars(TabletLog):
-        setattr(TabletLog, _name, functools.wraps(getattr(Log, _name))(_forwarding(_name)))
-for _name in set(log_service.PROPERTIES) - vars(TabletLog).keys():
-    setattr(TabletLog, _name, property(_forwarding(_name), TabletLog._set_term if _name == "term" else None,
-                                       doc=getattr(Log, _name).__doc__))
-refuse(TabletLog, methods=("aappend_many", "append", "append_commit", "append_entries", "append_many", "close",
-                           "prepare_batches", "set_schema", "truncate_after"), properties=("writer",))
-
-
-def _keeping(log: TabletLog, follower: LogFollower) -> LogFollower:
+def _keeping(log: TabletLog, follower: EntryFollower) -> EntryFollower:
     """Keep a shared tablet open while its follower lives, as an unshared one is."""
     vars(follower)["_shared_log"] = log
     return follower

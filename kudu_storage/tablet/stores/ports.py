@@ -107,8 +107,6 @@ class LogSink(Protocol):
         DiskError.
         """
 
-    def stats(self) -> dict[str, Any]: ...
-
     def close(self) -> None: ...
 
 

@@ -59,7 +59,7 @@ from kudu_storage.wal.options import (
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
-from kudu_storage.wal.tail_reader import LogFollower
+from kudu_storage.wal.tail_reader import EntryFollower
 
 if TYPE_CHECKING:
     from datetime import timedelta
@@ -482,7 +482,7 @@ class Log(LogAppender):
             entry = None                # below or above all that a log can have
         return self._backend.get(index) if entry is None else entry
 
-    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> LogFollower:
+    def tail(self, from_index: int | None = None, timeout: Duration | None = None) -> EntryFollower:
         """Like `read()`, but continue with later entries as they are acknowledged. Supports `for` and `async for`.
 
         Args:
@@ -559,7 +559,7 @@ class Log(LogAppender):
     def _commit_consumer(self, name: str, index: int, timestamp: int) -> None:
         self._backend.writable().commit_consumer(name, index, timestamp)
 
-    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> LogFollower:
+    def _tail_after(self, index: int, timestamp: int, timeout: Duration | None) -> EntryFollower:
         return self.tail(None, timeout).begin_after(index, self._backend.writable().require_entry(index, timestamp))
 
     # -- keeping and collecting ----------------------------------------------------------------------------------------
