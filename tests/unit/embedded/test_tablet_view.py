@@ -232,14 +232,14 @@ def test_refreshing_a_deleted_tablet_fails_and_keeps_the_view(tablet: Tablet) ->
 @pytest.mark.real_kernel
 def test_a_forked_child_releases_nothing(tablet: Tablet) -> None:
     with Tablet.open(tablet.path, read_only=True) as view:
-        view._refreshing.acquire()          # as another thread may have it at the fork
+        view._backend._refreshing.acquire()          # as another thread may have it at the fork
         child = os.fork()
         if not child:
             view.close()
             with contextlib.suppress(TabletClosed):
                 view.refresh()
             os._exit(0)
-        view._refreshing.release()
+        view._backend._refreshing.release()
         assert os.waitpid(child, 0)[1] == 0 and view.count() == 150
 
 
