@@ -100,7 +100,7 @@ class Collector:
         plan = self._binding_plan(segments, end_index)
         if plan.remove:
             self._advance(plan.keep[0].sequence, closed)
-            self.reading.collected(plan.first_kept_index or 0)
+            self.reading.collected(plan.keep[0].sequence)
         self._remove([*leftovers, *plan.remove], plan.first_kept_index or 0)
         self.free_slots(plan, closed)
         return GcResult(len(leftovers) + len(plan.remove), sum(leftovers.values()) + plan.bytes, plan.blocked_by,

@@ -6,46 +6,46 @@ footer shows that there is nothing to find. May not touch: segments, except to r
 """
 from __future__ import annotations
 
-import _thread
-
-from kudu_storage._native.wal.replaced import Cuts
+from kudu_storage._native.wal.replaced import CutFinder
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.segment_list import SegmentList
 
+# An operation that replaces others: its index, its batch's offset, and its position in that batch.
+Cut = tuple[int, int, int]
+
 
 class ReplacedOperations:
-    """Finds and caches the positions at which a log's closed segments replace their own operations."""
+    """Finds and caches the positions at which a log's segments replace their own operations."""
 
     def __init__(self) -> None:
-        self._lock = _thread.RLock()         # a finalizer may read within
-        self._known: dict[int, Cuts | None] = {}        # by sequence; under the lock
+        self._known: dict[int, list[Cut]] = {}      # by sequence
+        self._active: tuple[int, int, list[Cut]] = 0, 0, []
 
-    def of_closed(self, segment: Segment, segments: SegmentList, writer: LogWriter) -> Cuts | None:
-        """Return a closed segment's replacements, or None if it has none. `segments` are all segments of the log."""
-        if writer.wrote_plain(segment.sequence):
-            return None
-        with self._lock:
-            if segment.sequence in self._known:
-                return self._known[segment.sequence]
-        cuts = None if _is_plain(segment, segments) else cuts_of(segment)
-        with self._lock:
-            self._known[segment.sequence] = cuts
+    def of_active(self, segment: Segment, count: int) -> list[Cut]:
+        """Return the active segment's replacements, of which its writer has counted so many."""
+        if (known := self._active)[:2] != (segment.sequence, count):
+            known = self._active = segment.sequence, count, cuts_of(segment) if count else []
+        return known[2]
+
+    def of_closed(self, segment: Segment, segments: SegmentList, writer: LogWriter | None) -> list[Cut]:
+        """Return a closed segment's replacements. `segments` are all segments of the log."""
+        if writer is not None and writer.wrote_plain(segment.sequence):
+            return []
+        if (cuts := self._known.get(segment.sequence)) is None:
+            cuts = self._known[segment.sequence] = [] if _is_plain(segment, segments) else cuts_of(segment)
         return cuts
 
-    def forget(self) -> None:
-        """Clear the cache after a truncation, which lets sequence numbers be reused."""
-        with self._lock:
-            self._known.clear()
+    def forget_below(self, first_sequence: int) -> None:
+        self._known = {sequence: cuts for sequence, cuts in self._known.copy().items() if sequence >= first_sequence}
 
 
-def cuts_of(segment: Segment) -> Cuts | None:
-    """Scan the entire segment for replacements."""
-    cuts = Cuts()
+def cuts_of(segment: Segment) -> list[Cut]:
+    """Scan the entire segment for the replacements that are still in effect."""
+    finder = CutFinder()
     for chunk in segment.scan():
-        cuts.add(chunk)
-    cuts.close()
-    return cuts if len(cuts) else None
+        finder.add(chunk)
+    return finder.cuts
 
 
 def _is_plain(segment: Segment, segments: SegmentList) -> bool:

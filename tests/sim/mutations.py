@@ -271,7 +271,7 @@ LOG = [
     Mutation("W8", "the footer of a recovered segment is not durable", _RECOVERY,
              "            disk.sync(fd)\n    finally:", "    finally:", "",
              "tests/crash/test_log_crash.py tests/crash/test_log_recovery.py", "stack"),
-    Mutation("reading", "replaced operations are read from disk", "kudu_storage/wal/log_batches.py", "min(last, below - 1)", "last", "",
+    Mutation("reading", "replaced operations are read from disk", "kudu_storage/wal/log_reader.py", "min(below, state", "min(1 << 62, state", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("reading", "readers are not notified of operations that a group commit replaced", _LOG, "            if batch.first_index <= last and core.truncations != NULL:\n",
              "            if False:\n", "", "tests/unit/wal/test_log_replaced.py tests/unit/wal/test_log_replacing.py", "stack"),

@@ -86,12 +86,7 @@ def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.Monkey
 @pytest.mark.slow
 def test_reading_what_was_replaced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """As it was once: a batch read from disk, with what another leader replaced in it."""
-    def careless(part: Any, last: int) -> Any:
-        if not isinstance(part, tuple):
-            return [(part, last)]
-        return [(body, last) for body in part[0]]
-
-    fails(monkeypatch, "kudu_storage.wal.log_batches._bodies", careless, 400)
+    fails(monkeypatch, "kudu_storage.wal.log_replaced.cuts_of", lambda segment: [], 400)
 
 
 @pytest.mark.slow

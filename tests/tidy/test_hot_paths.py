@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import datetime
 import gc
+import random
 import sys
 from decimal import Decimal
 from typing import NamedTuple
@@ -39,8 +40,10 @@ RECORDED_WITH = (3, 11)     # asyncio makes other calls in each version of Pytho
 RECORDED = {
     "append": Counts(4, 2053),
     "awaited append": Counts(3576, 264),
-    "read": Counts(390, 50),
-    "read after a cache miss": Counts(6791, 384),
+    "read": Counts(138, 39),
+    # A miss is one read. The simulated page cache lacks a quarter of the pages, which take a second.
+    "read after a cache miss": Counts(263, 84),
+    "cache miss": Counts(964, 240),
     "replicated write": Counts(60860, 7092),
     "row": Counts(5830, 129),
     "cells of a client's row": Counts(54, 0),
@@ -121,6 +124,20 @@ def test_a_read_of_recent_entries_after_a_cache_miss(log):
     with as_recorded("read after a cache miss"):
         for first in range(2, log.last.index, 16):
             log.read_batches(first, first + 15, 1 << 20)
+
+
+@pytest.mark.parametrize("options", [{"compression": "none"}, {"compression": "lz4", "key": bytes(32)}])
+def test_a_cache_miss_in_a_closed_or_active_segment_that_was_read_before(options, tmp_path):
+    with Log.open(tmp_path, create=True, cache_size=0, segment_size="16KiB", **options) as log:
+        for index in range(1, 65):
+            log.append(random.Random(index).randbytes(512)).wait()
+        for index in range(1, 65):
+            log.get(index)
+        with as_recorded("cache miss"):
+            for index in range(1, 65):
+                log.read_batches(index, index, 1 << 20)
+                next(log.read(index, 1))
+                log.get(index)
 
 
 @in_loop

@@ -3,7 +3,6 @@ from typing import Generic, TypeVar, final
 
 from typing_extensions import disjoint_base
 
-from kudu_storage._native.wal.replaced import Cuts
 from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.common.opid import OpId
 
@@ -54,15 +53,11 @@ class Entry:
 class EntryIterator(Generic[_T]):
     """Entries from `index` to `end`, about max_bytes of them (at least one); as_bytes: their payloads as bytes.
 
-    source(index) gives the next part, which holds `index` and perhaps others: a batch of the cache; a chunk, and the
-    index from which on later segments replace its operations; or entries that were looked through already. It raises
-    when there is none. If it has a method missing(index, found, offset), operations follow each other without a gap:
-    else what this returns is raised, where `found` (in the batch at this offset of the segment) stands for `index`.
-    If it has `truncations`, and the `truncation_count` up to which it knows them, it is asked again before the
-    next entry when something was cut off or replaced.
+    The source is called as a lookup.Source is. If it has `truncations`, and the `truncation_count` up to which it knows
+    them, it is asked again at a gap, and before the next entry when something was truncated or replaced.
     """
 
-    def __init__(self, source: Callable[[int], CachedBatch | tuple[BatchChunk, int] | list[Entry]], index: int,
+    def __init__(self, source: Callable[[int, int, int], tuple[CachedBatch | BatchChunk, int]], index: int,
                  end: int, max_bytes: int | None = None, *, as_bytes: bool = False) -> None: ...
     def __iter__(self) -> EntryIterator[_T]: ...
     def __next__(self) -> _T: ...
@@ -84,7 +79,3 @@ class PayloadBlock:
     def __len__(self) -> int: ...
 
 def payload_blocks(entries: Iterator[Entry]) -> Iterator[PayloadBlock]: ...
-def chunk_entries(chunk: BatchChunk, from_index: int = 1, below: int = ...,
-                  cuts: Cuts | None = None) -> list[Entry]: ...
-def first_batch_holds(chunk: BatchChunk, index: int, below: int, cuts: Cuts | None) -> bool: ...
-def chunk_batch(chunk: BatchChunk, from_index: int, below: int, cuts: Cuts) -> bytes: ...

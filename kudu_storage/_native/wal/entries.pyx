@@ -5,7 +5,7 @@ May not touch: files, locks. One thread at a time may use an iterator; an Entry 
 cimport cython
 from cpython.buffer cimport PyBuffer_FillInfo
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
+from cpython.exc cimport PyErr_CheckSignals
 from cpython.ref cimport PyObject, _Py_REFCNT
 from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp, memcpy
@@ -219,7 +219,6 @@ cdef class EntryIterator:
     """Iterates over a range of log entries. See entries.pyi."""
 
     cdef object source
-    cdef object missing         # of the source: the error of operations that should be there; None: jumps are no error
     cdef Truncations truncations            # of the source: what was cut off or replaced; None: nothing ever is
     cdef int64_t truncation_count     # the source's: what it gave does not count after another cut
     cdef bint as_bytes
@@ -230,19 +229,16 @@ cdef class EntryIterator:
     cdef int64_t left           # bytes; after the entry that uses them up comes none
     # What the source gave last:
     cdef object owner
-    cdef int64_t below
+    cdef int64_t valid_to       # its later operations are replaced, or not acknowledged
     cdef Cursor cursor
     cdef BatchChunk chunk       # None: the batch under the cursor is all
     cdef Py_ssize_t batch       # of the chunk, the next one
-    cdef list made              # entries that are objects already; None: there are none
-    cdef Py_ssize_t made_next
     # The last two entries returned from `owner`. A loop's variable still holds the newer one when it asks for the next.
     cdef Entry older
     cdef Entry newer
 
     def __init__(self, source, int64_t index, int64_t end, max_bytes=None, *, bint as_bytes=False):
         self.source = source
-        self.missing = getattr(source, "missing", None)
         self.truncations = getattr(source, "truncations", None)
         self.index = index
         self.end = end
@@ -262,7 +258,7 @@ cdef class EntryIterator:
         cdef Cursor rest
         if not self.ended and not self.is_outdated() and (cursor_left(&self.cursor) or self.next_batch()):
             rest = self.cursor
-            if _take_user(&rest, &found) and found.index == self.index and found.index < self.below \
+            if _take_user(&rest, &found) and found.index == self.index and found.index <= self.valid_to \
                     and found.index <= self.end:
                 self.cursor = rest
                 return self.give(&found)
@@ -271,7 +267,6 @@ cdef class EntryIterator:
     cdef object search(self):
         cdef Found found
         cdef int status
-        cdef Entry entry
         while not self.ended:
             status = 1
             if self.is_outdated() and self.index <= self.end:
@@ -280,28 +275,18 @@ cdef class EntryIterator:
                 status = take_entry(&self.cursor, &found)
                 if status <= 0:
                     break
-                if found.type != ENTRY_REPLICATE or found.index < self.index or found.index >= self.below:
+                if found.type != ENTRY_REPLICATE or found.index < self.index:
                     continue
-                if found.index > self.index and self.missing is not None:
-                    raise self.hole(found.index)
+                if found.index > self.valid_to or found.index > self.index and self.truncations is not None:
+                    self.let_go()   # The source finds the next operation elsewhere, or reports the gap.
+                    break
                 if found.index > self.end:
                     self.ended = True
                     break
                 return self.give(&found)
             if status < 0:
                 raise _malformed()
-            if self.ended:
-                break
-            if self.made is not None and self.made_next < PyList_GET_SIZE(self.made):
-                entry = <Entry> PyList_GET_ITEM(self.made, self.made_next)
-                self.made_next += 1
-                if entry.index > self.index and self.missing is not None:
-                    raise self.hole(entry.index)
-                if entry.index > self.end:
-                    break
-                self.took(entry.index, entry.size)
-                return bytes(entry) if self.as_bytes else entry
-            if not self.more():
+            if self.ended or not self.more():
                 break
         self.end_now()
         raise StopIteration
@@ -349,58 +334,31 @@ cdef class EntryIterator:
             raise InvalidArgument("another thread is reading from this iterator", advice="use one iterator for each thread")
         self.asking = True
         try:
-            given = self.source(self.index)
+            PyErr_CheckSignals()    # list() of a long log runs no Python that would notice Ctrl-C.
+            given, self.valid_to = self.source(self.index, self.end, self.left)
             if self.truncations is not None:
                 self.truncation_count = self.source.truncation_count
         finally:
             self.asking = False
+        self.owner = given
         if isinstance(given, CachedBatch):
             cached = given
-            self.owner = cached
-            self.below = INT64_MAX
             self.cursor = cursor_of(cached.batch.bytes + ENTRY_HEADER_BYTES, cached.batch.body_bytes)
-        elif isinstance(given, list):
-            self.made = given
-            self.made_next = 0
         else:
-            self.owner, self.below = given
-            self.chunk = self.owner
+            self.chunk = given
             self.batch = 0
         return True
 
-    cdef object hole(self, int64_t found):
-        """The error: the next operation that counts is `found`. A further call makes the source look again."""
-        cdef object chunk = self.chunk, offset = None
-        if self.made is not None:
-            chunk = (<Entry> PyList_GET_ITEM(self.made, self.made_next - 1)).owner
-        if isinstance(chunk, BatchChunk):
-            offset = _offset_of(chunk, found)
-        self.let_go()
-        return self.missing(self.index, found, offset)
-
     cdef int let_go(self) except -1:
         """Of what the source gave."""
-        self.owner = self.chunk = self.made = self.older = self.newer = None
+        self.owner = self.chunk = self.older = self.newer = None
         self.cursor = cursor_of(NULL, 0)
         return 0
 
     cdef int end_now(self) except -1:
         self.ended = True
-        self.source = self.missing = self.truncations = None
+        self.source = self.truncations = None
         return self.let_go()
-
-
-cdef object _offset_of(BatchChunk chunk, int64_t index):
-    """In the segment, of the last batch of the chunk that holds this operation."""
-    cdef Cursor cursor
-    cdef Found found
-    cdef Py_ssize_t i
-    for i in range(chunk.count - 1, -1, -1):
-        cursor = cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes)
-        while take_entry(&cursor, &found) == 1:
-            if found.type == ENTRY_REPLICATE and found.index == index:
-                return chunk.batches[i].file_offset
-    return None
 
 
 @cython.final
@@ -476,75 +434,3 @@ def payload_blocks(entries):
             yield from builder.take()
             raise
         yield from builder.take()
-
-
-def chunk_entries(BatchChunk chunk not None, int64_t from_index=1, int64_t below=INT64_MAX, cuts=None):
-    """The operations of a chunk that the segment reader returned, as Entry objects, without those that were replaced.
-
-    Args:
-        from_index: the first that is wanted.
-        below: later segments replace operations with this index and higher ones.
-        cuts: where the segment itself replaces operations; None: nowhere.
-    """
-    cdef list found = []
-    cdef list batch
-    cdef Py_ssize_t i
-    for i in range(chunk.count):
-        batch = _batch_entries(chunk, i, from_index if cuts is None else 0, below, False)
-        if cuts is not None:
-            batch = _live(batch, cuts.below(chunk.batches[i].file_offset), from_index)
-        found += batch
-    return found
-
-
-def first_batch_holds(BatchChunk chunk not None, int64_t index, int64_t below, cuts):
-    """Whether the chunk's first batch has this operation, and nothing replaces it. The arguments are chunk_entries()'s."""
-    if chunk.count == 0:
-        return False
-    found = _batch_entries(chunk, 0, index if cuts is None else 0, min(below, index + 1) if cuts is None else below, False)
-    if cuts is not None:
-        found = _live(found, cuts.below(chunk.batches[0].file_offset), index)
-    return bool(found) and found[0].index == index
-
-
-def chunk_batch(BatchChunk chunk not None, int64_t from_index, int64_t below, cuts not None):
-    """The operations that chunk_entries() gives as one LogEntryBatchPB, each with the bytes that the log has."""
-    cdef list found = []
-    cdef Py_ssize_t i
-    for i in range(chunk.count):
-        found += _live(_batch_entries(chunk, i, 0, below, True), cuts.below(chunk.batches[i].file_offset), from_index)
-    return b"".join(found)
-
-
-cdef list _batch_entries(BatchChunk chunk, Py_ssize_t number, int64_t from_index, int64_t below, bint whole):
-    """whole: an entry's payload is all that the batch has of it."""
-    cdef Cursor cursor = cursor_of(chunk.data + chunk.batches[number].data_offset, chunk.batches[number].data_bytes)
-    cdef Found found
-    cdef int status
-    cdef list made = []
-    cdef const uint8_t* begin
-    while True:
-        begin = cursor.pos
-        status = take_entry(&cursor, &found)
-        if status == 0:
-            return made
-        if status < 0:
-            raise _malformed()
-        if found.type == ENTRY_REPLICATE and from_index <= found.index < below:
-            if whole:
-                found.data, found.size = begin, cursor.pos - begin
-            made.append(make_entry(chunk, &found))
-
-
-cdef list _live(list batch, cut, int64_t from_index):
-    """What neither `cut` nor a later entry of the same batch replaces, from `from_index` on."""
-    cdef int64_t lowest = INT64_MAX if cut is None else cut
-    cdef Entry entry
-    cdef list kept = []
-    for entry in reversed(batch):
-        if entry.index < lowest:
-            lowest = entry.index
-            if lowest >= from_index:
-                kept.append(entry)
-    kept.reverse()
-    return kept

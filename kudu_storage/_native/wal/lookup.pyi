@@ -1,42 +1,56 @@
-from typing import final
+from collections.abc import Callable
+from typing import Any, TypeGuard, final
 
-from kudu_storage._native.base.cipher import FileCipher
-from kudu_storage._native.wal.entries import Entry
+from typing_extensions import disjoint_base
+
+from kudu_storage._native.wal.entries import CachedBatch, Entry
+from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage._native.wal.writer import LogWriter
 
-@final
-class SegmentPlaces:
-    """The position of each operation from `first` to `last` in a closed segment. Owns `fd`, even if this raises.
+@disjoint_base
+class LogLookup:
+    """The extents that a log's readers share. It is thread-safe.
 
-    slots: of the dense log index (docs/formats/log_index.md), one an operation; those of another segment or with an
-    absurd offset count as unknown. entries lie between first_offset and end_offset.
+    Its subclass LogReading has what it calls: locate(), slots(), check_follows(), gone() and failure().
+
+    Args:
+        writer: None for a read-only log.
+        first_sequence_offset: The cell of a shared log's page that has the number of the first retained segment.
     """
 
-    def __new__(cls, fd: int, *, sequence: int, first: int, last: int, first_offset: int, end_offset: int, codec: int,
-                slots: bytes, cipher: FileCipher | None = None) -> SegmentPlaces: ...
+    writer: LogWriter | Any
+    def __init__(self, writer: LogWriter | None, first_sequence_offset: int | None = None) -> None: ...
     @property
-    def first(self) -> int: ...
-    @property
-    def last(self) -> int: ...
-    @property
-    def unknown(self) -> int:
-        """How many operations have no place."""
-    @property
-    def memory_bytes(self) -> int: ...
+    def truncations(self) -> Truncations: ...
+    def collected(self, first_sequence: int) -> None:
+        """Close the segments below this one, which log GC removes."""
+    def truncated(self) -> None:
+        """Close all segments, because they were truncated or are about to be recovered."""
+    def close(self) -> None: ...
+    def source(self, view: Callable[[], Any], truncation_count: int | None = None, *,
+               uses_cache: bool = True) -> Source:
+        """A tailing reader passes its `truncation_count`, so that it never continues in another history."""
+    def is_known(self, index: object, last: int) -> TypeGuard[int]:
+        """Whether this is an index up to `last` that a kept extent has, so that it needs no other validation."""
+    def find(self, index: int) -> Entry | None:
+        """Return an operation of a kept extent. After None, a Source finds it or says what is wrong."""
 
 @final
-class Places:
-    """Those of a log's segments that were asked for. Their number and memory in the process are bounded: those that
-    were not used for longest go. Any thread.
+class Source:
+    """Supplies one reader with the parts of a log, all of one history. It is not thread-safe.
 
-    truncations: operations that it says were replaced are not found here."""
+    Its calls raise Collected, NotYetWritten, CorruptionError, DiskError and LogClosed.
+    """
 
-    def __new__(cls, truncations: Truncations | None = None) -> Places: ...
-    def find(self, index: int) -> Entry | None:
-        """The operation; None: nothing is known of it here, or what is there is not it. Then look properly."""
-    def covers(self, index: int) -> bool: ...
-    def add(self, places: SegmentPlaces) -> None: ...
-    def drop_below(self, index: int) -> None:
-        """Operations below `index` were collected."""
-    def clear(self) -> None: ...
-    def __len__(self) -> int: ...
+    @property
+    def truncations(self) -> Truncations: ...
+    @property
+    def truncation_count(self) -> int: ...
+    def __call__(self, index: int, last: int, max_bytes: int) -> tuple[CachedBatch | BatchChunk, int]:
+        """Return a part that holds `index`, and the last index that counts in it. The limits size the read."""
+    def batches(self, first: int, last: int, max_bytes: int) -> list[CachedBatch | bytes]:
+        """Return batches with exactly the operations `first` to `last`, or `max_bytes` of them, but at least one."""
+    def prepared(self, first: int, last: int, max_bytes: int,
+                 maker: Callable[[Any, int, int, int], tuple[bytes, list[Any], bool]]) -> list[tuple[bytes, list[Any]]]:
+        """Like batches(), but return the bytes and the runs that `maker` gives for each part (wal/log_batches.py)."""

@@ -1,303 +1,444 @@
-"""Reads one operation by index, with batch positions held in memory, one pread and both checksums.
+"""Finds a log's operations for all its readers: in the log cache, or else in an extent of a segment (extent.pyx).
 
-For each closed segment that was asked for there is an open file and four bytes an operation. Invariants:
- L1  A place is a hint. What is found there is returned only if header and body pass their checksums and the batch holds the
-     operation; everything else is None, and the caller then reads the segment, which says what is wrong.
- L2  Nothing is allocated by a length from disk before it was compared with what the file holds and with the limit.
- L3  At most OPEN_MAX files and MEMORY_MAX bytes of places in the process.
-May not touch: segments that are written, policy. What is in the page cache is read with the GIL held (letting go of it costs as
-much as the read); what is not, without.
+Python runs only to open an extent, to read the log index and to describe an error (wal/log_reader.py).
+
+ L1  An extent belongs to the history in which it was opened. A truncation, a replacement or a recovery, by any process, begins
+     another. What was read is returned only if the history is the same afterwards.
+ L2  A log keeps no extent of a segment that log GC has removed, and none once it is closed. A reader that is within such a
+     segment holds its own reference.
+ L3  The process keeps at most EXTENTS_MAX extents, no more than a quarter of its limit on descriptors, and MARKS_BYTES_MAX of
+     their indexes. The least recently used go first.
+ L4  The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
 """
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
-from libc.errno cimport EINTR, errno
-from libc.stddef cimport size_t
-from libc.stdint cimport UINT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.exc cimport PyErr_CheckSignals
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
-from posix.types cimport off_t
-from posix.unistd cimport close, pread
+from posix.resource cimport RLIMIT_NOFILE, getrlimit, rlimit
 
-import weakref
-
-from kudu_storage._native.base.cipher cimport FileCipher
 from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.encoding.codec cimport CODEC_NONE, codec_can_expand, codec_decompress
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.base.thread_pool cimport fork_generation
+from kudu_storage._native.base.posix cimport pthread_mutex_lock, pthread_mutex_unlock
 from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
+from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, Batch
+from kudu_storage._native.wal.cache cimport cache_find
+from kudu_storage._native.wal.core cimport core_lock
+from kudu_storage._native.wal.entries cimport CachedBatch, Found, make_entry, take_entry
 from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.entries cimport Entry, Found, make_entry, take_entry
+from kudu_storage._native.wal.extent cimport READ_BYTES_MAX, Extent, ExtentChunk, SearchEnd, SegmentDescriptor
+from kudu_storage._native.wal.index_writer cimport index_find
+from kudu_storage._native.wal.state cimport LogCore
 from kudu_storage._native.wal.truncations cimport Truncations
+from kudu_storage._native.wal.writer cimport LogWriter
 
-from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import BadFormat, KuduStorageError
 from kudu_storage.process.forks import after_fork_in_child
 
-cdef extern from * nogil:
-    """
-    #include <errno.h>
-    #include <sys/uio.h>
-    /* What the page cache has; -1 with EAGAIN when reading would wait for the disk. */
-    static ssize_t kudu_pread_cached(int fd, void *to, size_t size, off_t offset) {
-    #ifdef RWF_NOWAIT
-        struct iovec part = {to, size};
-        return preadv2(fd, &part, 1, offset, RWF_NOWAIT);
-    #else
-        errno = EAGAIN;
-        return -1;
-    #endif
-    }
-    """
-    Py_ssize_t kudu_pread_cached(int fd, void* to, size_t size, off_t offset)
-
 cdef enum:
-    HEADER_BYTES = 16
-    SLOT_BYTES = 24
-    GUESS_BYTES_MAX = 65536         # read at once when the next batch is further away than that
-    GIL_FREE_BYTES_MIN = 65536
-    OPEN_MAX = 256
-    MEMORY_MAX = 32 << 20
+    EXTENTS_MAX = 256
+    MARKS_BYTES_MAX = 32 << 20
+    HINTS_AT_ONCE = 4096
+    HINTED_BYTES_MIN = 4096         # Reading fewer bytes too many costs less than asking the log index.
+    FIRST_READ_BYTES = 64 << 10     # An iterator's caller may want only a few entries.
 
-cdef uint64_t LENGTH_MAX = _BATCH_BYTES_MAX
-cdef uint64_t _clock = 0            # counts lookups, to tell which places were not used for longest
-cdef list _registered = []          # weak references to all SegmentPlaces that belong to a log
+cdef uint64_t _extent_clock = 0     # counts the uses of extents
+cdef list _kept_extents = []        # of all logs
 
 
-cdef inline uint32_t _u32(const uint8_t* at) noexcept nogil:
-    return <uint32_t> at[0] | (<uint32_t> at[1] << 8) | (<uint32_t> at[2] << 16) | (<uint32_t> at[3] << 24)
-
-
-@cython.final
-cdef class SegmentPlaces:
-    cdef int fd
-    cdef FileCipher cipher          # None if the segment is not encrypted
-    cdef bint owned                 # fd was given: without arguments there is none to close
-    cdef readonly int64_t first
-    cdef readonly int64_t last
-    cdef readonly Py_ssize_t unknown
-    cdef int64_t end_offset
-    cdef int codec
-    cdef uint32_t* places           # of operation first + i; 0: unknown
-    cdef Py_ssize_t count
-    cdef uint64_t used
-    cdef object log                 # weak reference to the Places that has it
-    cdef object __weakref__
-
-    def __cinit__(self, int fd, *, int64_t sequence, int64_t first, int64_t last, int64_t first_offset, int64_t end_offset,
-                  int codec, bytes slots not None, FileCipher cipher=None):
-        cdef Py_ssize_t i
-        cdef int64_t slot[3]
-        self.fd = fd
-        self.owned = True
-        self.cipher = cipher
-        if first < 1 or last < first or PyBytes_GET_SIZE(slots) // SLOT_BYTES < last - first + 1:
-            raise InvalidArgument(f"{len(slots)} bytes of index entries do not match operations {first} to {last}")
-        self.first = first
-        self.last = last
-        self.end_offset = end_offset
-        self.codec = codec
-        self.count = <Py_ssize_t> (last - first + 1)
-        self.places = <uint32_t*> calloc(<size_t> self.count, sizeof(uint32_t))
-        if self.places == NULL:
-            raise MemoryError()
-        for i in range(self.count):
-            memcpy(slot, PyBytes_AS_STRING(slots) + i * SLOT_BYTES, SLOT_BYTES)
-            if slot[1] == sequence and first_offset <= slot[2] < end_offset and slot[2] <= <int64_t> UINT32_MAX:
-                self.places[i] = <uint32_t> slot[2]
-            else:
-                self.unknown += 1
-
-    def __dealloc__(self):
-        if self.owned and self.fd >= 0:
-            close(self.fd)
-        free(self.places)
-
-    @property
-    def memory_bytes(self):
-        return self.count * sizeof(uint32_t)
-
-    cdef inline bytes read(self, Py_ssize_t size, int64_t offset):
-        cdef bytes data = self.read_stored(size, offset)
-        return data if self.cipher is None or data is None else self.cipher.apply(data, offset)
-
-    cdef bytes read_stored(self, Py_ssize_t size, int64_t offset):
-        """None: there are not that many bytes."""
-        cdef bytes data = PyBytes_FromStringAndSize(NULL, size)
-        cdef char* to = PyBytes_AS_STRING(data)
-        cdef Py_ssize_t got = kudu_pread_cached(self.fd, to, <size_t> size, <off_t> offset), more
-        if got == size:
-            return data
-        got = max(got, 0)
-        with nogil:
-            while got < size:
-                more = pread(self.fd, to + got, <size_t> (size - got), <off_t> (offset + got))
-                if more < 0 and errno == EINTR:
-                    continue
-                if more <= 0:
-                    break
-                got += more
-        return data if got == size else None
-
-    cdef Entry find(self, int64_t index):
-        cdef Py_ssize_t at = <Py_ssize_t> (index - self.first), behind = at + 1
-        cdef int64_t offset = self.places[at], size
-        cdef bytes data
-        cdef const uint8_t* head
-        cdef uint64_t stored
-        if offset == 0:
-            return None
-        while behind < self.count and self.places[behind] == offset:
-            behind += 1
-        size = self.end_offset - offset
-        if behind < self.count and self.places[behind] > offset:
-            size = self.places[behind] - offset
-        data = self.read(<Py_ssize_t> min(size, <int64_t> GUESS_BYTES_MAX), offset)
-        if data is None or PyBytes_GET_SIZE(data) <= HEADER_BYTES:
-            return None
-        head = <const uint8_t*> PyBytes_AS_STRING(data)
-        stored = _u32(head)
-        if crc32c_extend(0, head, 12) != _u32(head + 12) or stored == 0 or stored > LENGTH_MAX \
-                or HEADER_BYTES + <int64_t> stored > self.end_offset - offset:
-            return None
-        if HEADER_BYTES + <Py_ssize_t> stored > PyBytes_GET_SIZE(data):
-            data = self.read(HEADER_BYTES + <Py_ssize_t> stored, offset)
-            if data is None:
-                return None
-        return self.parse(data, <size_t> stored, index)
-
-    cdef Entry parse(self, bytes data, size_t stored, int64_t index):
-        cdef const uint8_t* head = <const uint8_t*> PyBytes_AS_STRING(data)
-        cdef const uint8_t* body = head + HEADER_BYTES
-        cdef size_t length = _u32(head + 4)
-        cdef Cursor cursor
-        cdef Found found
-        cdef bytes plain
-        cdef char* to
-        cdef int status
-        if crc32c_extend(0, body, stored) != _u32(head + 8):
-            return None
-        if self.codec == CODEC_NONE:
-            if length != stored:
-                return None
-        else:
-            if length == 0 or length > LENGTH_MAX or not codec_can_expand(self.codec, stored, length):
-                return None
-            plain = PyBytes_FromStringAndSize(NULL, <Py_ssize_t> length)
-            to = PyBytes_AS_STRING(plain)
-            if length >= GIL_FREE_BYTES_MIN:
-                with nogil:
-                    status = codec_decompress(self.codec, body, stored, <uint8_t*> to, length)
-            else:
-                status = codec_decompress(self.codec, body, stored, <uint8_t*> to, length)
-            if status != 0:
-                return None
-            data, body = plain, <const uint8_t*> to
-        cursor = cursor_of(body, length)
-        while take_entry(&cursor, &found) == 1:
-            if found.type == ENTRY_REPLICATE and found.index == index:
-                return make_entry(data, &found)
-        return None
-
-
-@cython.final
-cdef class Places:
-    cdef list segments              # by first operation; their operations do not overlap
-    cdef int64_t fork_generation    # a child of a fork has no log
-    cdef Truncations truncations    # operations from its replaced_from on are not found here any more; None: all are
-    cdef object __weakref__
-
-    def __cinit__(self, Truncations truncations=None):
-        self.segments = []
-        self.truncations = truncations
-        self.fork_generation = fork_generation()
-
-    def __len__(self):
-        return len(self.segments)
-
-    cdef SegmentPlaces of(self, int64_t index):
-        cdef Py_ssize_t low = 0, high = PyList_GET_SIZE(self.segments), middle
-        cdef SegmentPlaces places
-        while low < high:
-            middle = (low + high) // 2
-            places = <SegmentPlaces> PyList_GET_ITEM(self.segments, middle)
-            if index < places.first:
-                high = middle
-            elif index > places.last:
-                low = middle + 1
-            else:
-                return places
-        return None
-
-    def find(self, int64_t index):
-        global _clock
-        cdef SegmentPlaces places = self.of(index)
-        if places is None or self.fork_generation != fork_generation():
-            return None
-        if self.truncations is not None and index >= kudu_load(&self.truncations.list.replaced_from):
-            return None
-        _clock += 1
-        places.used = _clock
-        return places.find(index)
-
-    def covers(self, int64_t index):
-        return self.of(index) is not None
-
-    def add(self, SegmentPlaces places not None):
-        global _clock
-        if self.of(places.first) is not None or self.of(places.last) is not None:
-            raise InvalidArgument(f"the positions of operations {places.first} to {places.last} are already loaded")
-        _clock += 1
-        places.used = _clock
-        places.log = weakref.ref(self)
-        self.segments.append(places)
-        self.segments.sort(key=_first_of)
-        _registered.append(weakref.ref(places))
-        _keep_bounds(places)
-
-    def drop_below(self, int64_t index):
-        self.segments = [p for p in self.segments if (<SegmentPlaces> p).last >= index]
-
-    def clear(self):
-        self.segments = []
-
-
-def _first_of(SegmentPlaces places):
-    return places.first
-
-
-cdef int _keep_bounds(SegmentPlaces newest) except -1:
-    """Let go of those that were not used for longest, but not of the newest (L3)."""
-    cdef list alive = [p for p in [r() for r in _registered] if p is not None and (<SegmentPlaces> p).log is not None]
-    cdef SegmentPlaces places
-    cdef Places log
-    alive.sort(key=_used_of)
-    held = sum([p.memory_bytes for p in alive])
-    while len(alive) > 1 and (len(alive) > OPEN_MAX or held > MEMORY_MAX) and alive[0] is not newest:
-        places = alive.pop(0)
-        held -= places.memory_bytes
-        log = places.log()
-        if log is not None:
-            log.segments = [p for p in log.segments if p is not places]
-        places.log = None
-    _registered[:] = [weakref.ref(p) for p in alive]
+# -- the extents that are kept -----------------------------------------------------------------------------------------
+cdef int _forget_extent(Extent extent) except -1:
+    if extent.home is not None:
+        extent.home.remove(extent)
+        extent.home = None
+        _kept_extents.remove(extent)
     return 0
 
 
-def _used_of(SegmentPlaces places):
-    return places.used
+cdef int _forget_extents(list extents, int64_t below_sequence) except -1:
+    cdef Py_ssize_t i
+    for i in range(len(extents) - 1, -1, -1):
+        if (<Extent> extents[i]).sequence < below_sequence:
+            _forget_extent(extents[i])
+    return 0
 
 
-def _close_inherited():
+cdef int _bound_extents() except -1:
+    cdef Extent extent, oldest
+    cdef size_t size, count_max = EXTENTS_MAX
+    cdef rlimit limit
+    if getrlimit(RLIMIT_NOFILE, &limit) == 0:
+        count_max = min(count_max, <size_t> limit.rlim_cur // 4)
+    while len(_kept_extents) > 1:
+        size, oldest = 0, _kept_extents[0]
+        for extent in _kept_extents:
+            size += <size_t> extent.mark_capacity * sizeof(uint64_t)
+            if extent.used_at < oldest.used_at:
+                oldest = extent
+        if <size_t> len(_kept_extents) <= count_max and size <= MARKS_BYTES_MAX:
+            break
+        _forget_extent(oldest)
+    return 0
+
+
+cdef inline void _note_use(Extent extent) noexcept:
+    global _extent_clock
+    _extent_clock += 1
+    extent.used_at = _extent_clock
+
+
+def _close_inherited_extents():
     """A forked child cannot use these files, and would keep log GC from freeing their space."""
-    cdef SegmentPlaces places
-    cdef Places log
-    for reference in list(_registered):
-        places = reference()
-        log = None if places is None or places.log is None else places.log()
-        if log is not None and log.fork_generation != fork_generation():
-            log.clear()
+    _forget_extents(_kept_extents, INT64_MAX)
 
 
-after_fork_in_child(_close_inherited)
+after_fork_in_child(_close_inherited_extents)
+
+
+@cython.no_gc_clear
+cdef class LogLookup:
+    """See lookup.pyi."""
+
+    cdef public LogWriter writer
+    cdef readonly Truncations truncations
+    cdef list extents                   # by first operation; their operations do not overlap
+    cdef int64_t extents_history
+    cdef const int64_t* first_sequence  # that log GC has retained: in a shared log's page, or else the next field
+    cdef int64_t own_first_sequence
+    cdef bint is_closed
+
+    def __cinit__(self):
+        self.extents = []
+        self.truncations = Truncations()
+        self.first_sequence = &self.own_first_sequence
+
+    def __init__(self, LogWriter writer, first_sequence_offset=None):
+        self.writer = writer
+        if writer is not None:
+            self.truncations = writer.truncations
+        if self.truncations.page is not None:
+            self.first_sequence = self.truncations.page._cell(first_sequence_offset)
+
+    def __dealloc__(self):
+        if self.extents is not None:
+            _forget_extents(self.extents, INT64_MAX)
+
+    def collected(self, int64_t first_sequence):
+        self.own_first_sequence = first_sequence
+        _forget_extents(self.extents, first_sequence)
+
+    def truncated(self):
+        self.own_first_sequence = 0
+        _forget_extents(self.extents, INT64_MAX)
+
+    def close(self):
+        self.is_closed = True
+        _forget_extents(self.extents, INT64_MAX)
+
+    def source(self, view, truncation_count=None, *, uses_cache=True):
+        return Source.__new__(Source, self, view, truncation_count, uses_cache)
+
+    def is_known(self, index, last):
+        return type(index) is int and 0 < index <= last and self.extent_of(index) is not None
+
+    def find(self, int64_t index):
+        cdef int64_t history = self.history()
+        cdef Extent extent = self.extent_of(index) if index > 0 else None
+        cdef SegmentDescriptor descriptor
+        cdef ExtentChunk chunk = None
+        cdef SearchEnd end
+        cdef Cursor cursor
+        cdef Found found
+        if extent is None:
+            return None
+        extent.serves_lookups = True
+        cdef CachedBatch cached = self.cached(index) if extent.is_active else None
+        if cached is not None:
+            cursor = cursor_of(cached.batch.bytes + ENTRY_HEADER_BYTES, cached.batch.body_bytes)
+        else:
+            descriptor = extent.open()
+            if descriptor is not None:
+                chunk = self.read(extent, descriptor, index, index, 1, &end)
+            if chunk is None:
+                return None
+            cursor = cursor_of(chunk.data + chunk.batches.data_offset, chunk.batches.data_bytes)
+        while take_entry(&cursor, &found) == 1:
+            if found.index == index and history == self.history():
+                return make_entry(<object> chunk if cached is None else <object> cached, &found)
+        return None
+
+    @cython.final
+    cdef inline int64_t history(self) noexcept:
+        """Both counts only rise, so their sum changes whenever one does."""
+        cdef int64_t count = kudu_load(self.truncations.counted)
+        return count if self.truncations.page is None else count + kudu_load(&self.truncations.page.page.history)
+
+    @cython.final
+    cdef CachedBatch cached(self, int64_t index):
+        """Return the acknowledged batch of the cache that holds an operation, or None. Not for a forked child."""
+        if self.writer is None:
+            return None
+        cdef CachedBatch found = CachedBatch.__new__(CachedBatch)
+        cdef LogCore* core = self.writer.core
+        core_lock(core)
+        found.batch = cache_find(&core.cache, index)
+        cdef bint is_written = found.batch != NULL and found.batch.serial <= core.written_serial
+        pthread_mutex_unlock(&core.mutex)
+        return found if is_written else None
+
+    @cython.final
+    cdef Py_ssize_t count_up_to(self, int64_t index) except -1:
+        """Return how many extents of the current history begin at or below an operation."""
+        cdef int64_t history = self.history()
+        if history != self.extents_history:
+            _forget_extents(self.extents, INT64_MAX)
+            self.extents_history = history
+        cdef Py_ssize_t low = 0, high = len(self.extents), middle
+        while low < high:
+            middle = (low + high) // 2
+            if (<Extent> self.extents[middle]).first <= index:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    @cython.final
+    cdef Extent extent_of(self, int64_t index):
+        if self.writer is not None and self.writer.is_foreign():
+            return None
+        cdef Py_ssize_t count = self.count_up_to(index)
+        if count == 0:
+            return None
+        cdef Extent extent = self.extents[count - 1]
+        cdef LogCore* core
+        if extent.sequence < kudu_load(self.first_sequence):
+            return None
+        if index > extent.last and extent.is_active and self.writer is not None:
+            core = self.writer.core
+            core_lock(core)
+            if core.seen_open and core.seen_sequence == extent.sequence and self.history() == self.extents_history:
+                extent.last, extent.end_offset = max(extent.last, core.written_index), core.seen_offset
+            pthread_mutex_unlock(&core.mutex)
+        return extent if index <= extent.last else None
+
+    @cython.final
+    cdef int keep(self, Extent extent, int64_t history) except -1:
+        """It takes the place of an earlier extent with its operations, such as one from when its segment was active."""
+        cdef Py_ssize_t count = self.count_up_to(extent.last)
+        if self.is_closed or history != self.extents_history or extent.sequence < kudu_load(self.first_sequence):
+            return 0
+        while count and (<Extent> self.extents[count - 1]).last >= extent.first:
+            count -= 1
+            _forget_extent(self.extents[count])
+        _kept_extents.append(extent)
+        try:
+            self.extents.insert(count, extent)
+        except MemoryError:
+            _kept_extents.pop()
+            raise
+        extent.home = self.extents
+        _note_use(extent)
+        return _bound_extents()
+
+    @cython.final
+    cdef ExtentChunk read(self, Extent extent, SegmentDescriptor descriptor, int64_t index, int64_t last,
+                          int64_t wanted_bytes, SearchEnd* end):
+        """Like Extent.read(). After a failure the file is opened again, since it may have been restored."""
+        cdef Py_ssize_t capacity = extent.mark_capacity
+        cdef ExtentChunk chunk = None
+        cdef int64_t needed = index         # A reader that goes on to the extent's end needs no mark at which to stop.
+        if last < extent.last and wanted_bytes >= HINTED_BYTES_MIN and last - index < HINTS_AT_ONCE:
+            needed = last + 1
+        _note_use(extent)
+        try:
+            while needed > max(extent.last_marked(), extent.hinted_to, extent.unhinted_to):
+                if not self.add_hints(extent):
+                    extent.unhinted_to = needed + min(extent.last - needed, <int64_t> HINTS_AT_ONCE)
+            chunk = extent.read(descriptor.fd, index, min(last, extent.last), wanted_bytes, end)
+        finally:
+            if chunk is None:
+                _forget_extent(extent)
+        if extent.mark_capacity != capacity:
+            _bound_extents()
+        return chunk
+
+    @cython.final
+    cdef bint add_hints(self, Extent extent) except -1:
+        """Extend an extent's index from the log index, which spares a scan. Returns False if that has nothing to add."""
+        cdef int64_t first = max(extent.last_marked(), extent.hinted_to + 1), taken = 0
+        cdef int64_t count = min(extent.last - first, <int64_t> HINTS_AT_ONCE) + 1
+        cdef int64_t slot[3]
+        cdef bytes slots
+        if self.writer is not None and extent.is_active:
+            pthread_mutex_lock(&self.writer.core.mutex)
+            while taken < count and index_find(self.writer.core, first + taken, slot) \
+                    and extent.add_hint(first + taken, slot[1], slot[2]):
+                taken += 1
+            pthread_mutex_unlock(&self.writer.core.mutex)
+        if taken == 0:
+            slots = self.slots(first, first + count - 1)
+            while taken < len(slots) // <Py_ssize_t> sizeof(slot):
+                memcpy(slot, PyBytes_AS_STRING(slots) + taken * sizeof(slot), sizeof(slot))
+                if not extent.add_hint(first + taken, slot[1], slot[2]):
+                    break
+                taken += 1
+        extent.hinted_to = max(extent.hinted_to, first + taken - 1)
+        return taken > 0
+
+
+# -- one reader --------------------------------------------------------------------------------------------------------
+# The operations that Source.batches() has yet to take.
+cdef struct Wanted:
+    int64_t index
+    int64_t left_bytes
+    bint is_ended
+
+
+@cython.final
+cdef class Source:
+    """See lookup.pyi."""
+
+    cdef LogLookup lookup
+    cdef object view                    # refers to the log, which stays open while it is read
+    cdef readonly Truncations truncations
+    cdef readonly int64_t truncation_count
+    cdef bint uses_cache
+    cdef int64_t begin                  # the first index that was asked for, or -1; 0 if the reader continues another
+    cdef Extent extent                  # of the last read from a file
+    cdef SegmentDescriptor descriptor
+    cdef int64_t extent_history
+    cdef int64_t valid_to               # the last operation that counts in the last part
+
+    def __cinit__(self, LogLookup lookup not None, view, truncation_count, bint uses_cache):
+        self.lookup, self.view, self.truncations, self.uses_cache = lookup, view, lookup.truncations, uses_cache
+        if truncation_count is None:
+            self.truncations._follow()
+            self.begin, self.truncation_count = -1, kudu_load(&self.truncations.list.count)
+        else:
+            self.truncation_count = truncation_count
+
+    def __call__(self, int64_t index, int64_t last, int64_t max_bytes):
+        if max_bytes == INT64_MAX and self.extent is None:
+            max_bytes = FIRST_READ_BYTES
+        part = self.part(index, last, max_bytes)
+        return part, self.valid_to
+
+    def batches(self, int64_t first, last, max_bytes):
+        cdef int64_t end = min(last, INT64_MAX - 1)
+        cdef Wanted wanted = Wanted(first, max(min(max_bytes, INT64_MAX), 0), False)
+        cdef list parts = []
+        cdef ExtentChunk chunk
+        cdef Batch* batch
+        cdef Py_ssize_t i
+        while wanted.index <= end and not wanted.is_ended and (wanted.left_bytes > 0 or not parts):
+            part = self.part(wanted.index, end, wanted.left_bytes)
+            if type(part) is not CachedBatch:
+                chunk = part
+                for i in range(chunk.count):
+                    _copy_wanted(parts, chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes,
+                                 min(end, self.valid_to), &wanted)
+                PyErr_CheckSignals()
+                continue
+            batch = (<CachedBatch> part).batch
+            if batch.first_index == wanted.index and self.valid_to <= end and (
+                    <int64_t> batch.body_bytes <= wanted.left_bytes or batch.count == 1 and not parts):
+                parts.append(part)
+                wanted.index += batch.count
+                wanted.left_bytes -= <int64_t> batch.body_bytes
+            else:
+                _copy_wanted(parts, batch.bytes + ENTRY_HEADER_BYTES, batch.body_bytes, end, &wanted)
+        return parts
+
+    def prepared(self, int64_t first, int64_t last, max_bytes, maker):
+        cdef int64_t left = max(min(max_bytes, INT64_MAX), 0), size
+        cdef list pieces = []
+        while first <= last and (not pieces or left >= (<int> READ_BYTES_MAX if self.extent is None else 1)):
+            part = self.part(first, last, left)
+            piece, runs, is_all = maker(part, first, min(last, self.valid_to), left)
+            size = 0
+            for _, _, run_last, _, run_bytes, _ in runs:
+                first, size = run_last + 1, size + run_bytes
+            if not runs or pieces and size > left:
+                break
+            pieces.append((piece, runs))
+            left -= size
+            if not is_all:
+                break
+        return pieces
+
+    cdef object part(self, int64_t index, int64_t last, int64_t max_bytes):
+        cdef int64_t history
+        if self.lookup.writer is not None and self.lookup.writer.is_foreign():
+            raise self.lookup.writer._foreign()
+        if self.begin < 0:
+            self.begin = index
+        while True:
+            history = self.lookup.history()
+            if kudu_load(self.truncations.counted) != self.truncation_count:
+                self.truncation_count = self.lookup.check_follows(index, self.truncation_count) if index > self.begin \
+                    else self.truncations.count
+            try:
+                part = self.part_of_history(history, index, last, max_bytes)
+            except (KuduStorageError, OSError):
+                self.extent = self.descriptor = None
+                if self.lookup.history() == history:
+                    raise
+            else:
+                if self.lookup.history() == history:
+                    return part
+
+    cdef object part_of_history(self, int64_t history, int64_t index, int64_t last, int64_t max_bytes):
+        cdef SearchEnd end
+        if self.extent is not None and (history != self.extent_history or not self.extent.first <= index <= self.extent.last):
+            # A pass over a long log must not fill the process with open files.
+            if not self.extent.is_active and not self.extent.serves_lookups:
+                _forget_extent(self.extent)
+            self.extent = self.descriptor = None
+        # A reader stays in its file, where one part has many small batches.
+        cdef CachedBatch cached = self.lookup.cached(index) if self.uses_cache and self.extent is None else None
+        if cached is not None:
+            self.valid_to = cached.batch.first_index + cached.batch.count - 1
+            return cached
+        cdef Extent extent = self.extent
+        cdef SegmentDescriptor descriptor = self.descriptor
+        if extent is None:
+            extent = self.lookup.extent_of(index)
+            descriptor = None if extent is None else extent.open()
+            if descriptor is None:
+                extent = self.lookup.locate(index, self.view)
+                if extent is None:
+                    raise self.lookup.gone(index, self.view)
+                descriptor = extent.open()
+                self.lookup.keep(extent, history)
+            self.extent, self.descriptor, self.extent_history = extent, descriptor, history
+        self.valid_to = extent.last
+        chunk = self.lookup.read(extent, descriptor, index, last, max_bytes, &end)
+        if chunk is None:
+            raise self.lookup.failure(extent, descriptor.fd, index, end.offset, end.found)
+        return chunk
+
+
+cdef int _copy_wanted(list parts, const uint8_t* body, size_t size, int64_t last, Wanted* wanted) except -1:
+    """Add the wanted operations of a batch, up to `last`, as one part. The byte limit or a gap ends the read."""
+    cdef Cursor cursor = cursor_of(body, size)
+    cdef Found found
+    cdef const uint8_t* begin = body
+    cdef const uint8_t* end = NULL
+    cdef int status
+    while wanted.index <= last and not wanted.is_ended:
+        if end == NULL:
+            begin = cursor.pos
+        status = take_entry(&cursor, &found)
+        if status < 0:
+            raise BadFormat("a batch of operations cannot be parsed")
+        if status == 0:
+            break
+        if found.type != ENTRY_REPLICATE or found.index < wanted.index:
+            continue
+        if found.index > wanted.index or cursor.pos - begin > wanted.left_bytes and (end != NULL or len(parts)):
+            wanted.is_ended = True
+        else:
+            wanted.index, end = wanted.index + 1, cursor.pos
+    if end != NULL:
+        parts.append(PyBytes_FromStringAndSize(<const char*> begin, end - begin))
+        wanted.left_bytes -= end - begin
+    return 0

@@ -3,10 +3,11 @@ from typing_extensions import disjoint_base
 from kudu_storage._native.wal.segment import BatchChunk
 
 @disjoint_base
-class Cuts:
-    """The positions in a segment at which later operations replaced earlier ones."""
+class CutFinder:
+    """Finds where a segment replaces its own operations. Feed it all chunks in order."""
 
-    def __len__(self) -> int: ...
-    def add(self, chunk: BatchChunk) -> None: ...
-    def close(self) -> None: ...
-    def below(self, offset: int) -> int | None: ...
+    @property
+    def cuts(self) -> list[tuple[int, int, int]]:
+        """The index, its batch's offset and the position in that batch, for each cut that is not itself replaced."""
+    def add(self, chunk: BatchChunk) -> None:
+        """Raises BadFormat."""

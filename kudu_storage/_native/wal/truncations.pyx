@@ -39,8 +39,6 @@ cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint repl
     truncations.numbers[truncations.held] = truncations.count + 1
     truncations.stayed[truncations.held] = stayed
     truncations.held += 1
-    if replaced and stayed + 1 < truncations.replaced_from:
-        kudu_store(&truncations.replaced_from, stayed + 1)
     kudu_store(&truncations.count, truncations.count + 1)
     pthread_mutex_unlock(&truncations.mutex)
 
@@ -51,7 +49,6 @@ cdef class Truncations:
         if self.list == NULL:
             raise MemoryError()
         self.list.references = 1
-        self.list.replaced_from = INT64_MAX
         pthread_mutex_init(&self.list.mutex, NULL)
         self.page, self.counted = page, &self.list.count
         if page is not None:
@@ -76,10 +73,6 @@ cdef class Truncations:
         self._follow()
         return kudu_load(&self.list.count)
 
-    @property
-    def replaced_from(self):
-        return kudu_load(&self.list.replaced_from)
-
     def add(self, int64_t stayed):
         truncations_add(self.list, stayed, False)
 
@@ -95,8 +88,3 @@ cdef class Truncations:
                 break
         pthread_mutex_unlock(&self.list.mutex)
         return now, stayed
-
-    def forget_replaced(self):
-        pthread_mutex_lock(&self.list.mutex)
-        kudu_store(&self.list.replaced_from, INT64_MAX)
-        pthread_mutex_unlock(&self.list.mutex)

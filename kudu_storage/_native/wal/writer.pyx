@@ -30,7 +30,6 @@ from kudu_storage._native.wal.core cimport (
     core_new, core_note_reported, core_poison, core_pump, core_release, core_roll, core_schedule, core_take_unreported,
     core_token_state, core_wait,
 )
-from kudu_storage._native.wal.index_writer cimport index_find
 from kudu_storage._native.wal.state cimport (
     AHEAD_BUSY, AHEAD_READY, BOUND_COUNT, DURABILITY_OS, Durability, Durations, Listener, LogCore,
 )
@@ -1010,17 +1009,6 @@ cdef class LogWriter:
     def wrote_plain(self, int64_t sequence):
         """Whether this writer knows that the closed segment replaces none of its own operations."""
         return sequence >= kudu_load(&self.core.plain_from_sequence)
-
-    def buffered_slot(self, int64_t index):
-        """Return an operation's term, segment and offset if the log index still buffers them, or None. It is only a hint."""
-        cdef int64_t slot[3]
-        cdef bint is_found
-        if self.is_foreign():
-            raise self._foreign()
-        pthread_mutex_lock(&self.core.mutex)
-        is_found = index_find(self.core, index, slot)
-        pthread_mutex_unlock(&self.core.mutex)
-        return (slot[0], slot[1], slot[2]) if is_found else None
 
     def evict(self, int64_t index):
         """Evict the written batches up to `index`, which no reader will ask for soon. Returns the cache's size in bytes."""

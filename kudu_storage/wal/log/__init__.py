@@ -43,7 +43,7 @@ from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log.local import LocalBackend
 from kudu_storage.wal.log.read_only import ReadOnlyBackend
-from kudu_storage.wal.log_batches import Maker, Part, entry_bytes, prepare, read_batches
+from kudu_storage.wal.log_batches import Maker, Part, entry_bytes
 from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
 from kudu_storage.wal.log_index import remove_encrypted
 from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
@@ -456,18 +456,18 @@ class Log(LogAppender):
         """
         backend = self._backend.writable("read_batches()")
         backend.require_open()
-        return read_batches(backend.reading.batch_source(backend.view), first, last, max_bytes)
+        return backend.reading.source(backend.view).batches(first, last, max_bytes)
 
     def prepare_batches(self, first: int, last: int, max_bytes: int, maker: Maker) -> list[tuple[bytes, list[Any]]]:
-        """Like `read_batches()`, but converted by `maker`, and with a summary of each batch (log_batches.prepare)."""
+        """Like `read_batches()`, but converted by `maker`, and with a summary of each batch."""
         if not self._writer:
             raise self._backend.refusal("prepare_batches()")
         backend = self._backend.writable()
         backend.require_open()
-        return prepare(backend.reading.batch_source(backend.view), first, last, max_bytes, maker)
+        return backend.reading.source(backend.view).prepared(first, last, max_bytes, maker)
 
     def get(self, index: int) -> Entry:
-        """Return the entry with this index. For an entry on disk, this is much faster than `read()`.
+        """Return the entry with this index. It reads only that entry's batch, where `read()` reads ahead.
 
         Raises:
             Collected: The index is below the first retained entry.

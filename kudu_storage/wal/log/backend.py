@@ -386,6 +386,8 @@ class WritableBackend(FileBackend):
 
     def start_index(self, from_index: int | None, written: int) -> int:
         """Return the index at which a read begins. Raises as `Log.read()`."""
+        if self.reading.is_known(from_index, written):
+            return from_index
         return self._checked_start(from_index, self.public.first_index, written)
 
     def tail(self, from_index: int | None, timeout: Duration | None) -> LogFollower:

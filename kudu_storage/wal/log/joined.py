@@ -180,15 +180,12 @@ class JoinedBackend(WritableBackend):
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def get(self, index: int) -> Entry:
-        def find() -> Entry:
-            try:
-                entry = self.reading.find(index)
-            except OverflowError:
-                entry = None
-            return WritableBackend.get(self, index) if entry is None else entry
-
         self.require_open()
-        return self.reading.consistently(find)
+        try:
+            entry = self.reading.find(index)
+        except OverflowError:
+            entry = None
+        return self.reading.consistently(functools.partial(super().get, index)) if entry is None else entry
 
     def tail(self, from_index: int | None, timeout: Duration | None) -> LogFollower:
         return SharedFollower(self, from_index, timeout)

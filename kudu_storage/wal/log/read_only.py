@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import _thread
 import os
-from collections.abc import Iterator
 from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.entries import Entry, EntryIterator
-from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage._native.wal.entries import Entry
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId
@@ -35,7 +33,7 @@ from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
 from kudu_storage.wal.log.backend import FileBackend, Front
 from kudu_storage.wal.log_inspection import Found, surveyed
-from kudu_storage.wal.log_reader import LogReading, Source
+from kudu_storage.wal.log_reader import LogReading, Source, fingerprint_of
 from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.reader import Segment, list_segments
@@ -44,25 +42,8 @@ from kudu_storage.wal.segment_list import SegmentList
 
 # A writer that collects, rolls or truncates while the view is taken makes it be taken again.
 _TRIES: Final = 20
-_MARK_BYTES: Final = 64
 _ALTERNATIVES: Final = {"read_batches()": "read()", "prepare_batches()": "read()",
                         "tail()": "read(), then refresh() and read() again from the next index"}
-
-
-class _NoWriter:
-    """Stands in for the writer of a read-only log. It has no cache and replaces no operations."""
-
-    def __init__(self) -> None:
-        self.truncations = Truncations()
-
-    def cached(self, index: int) -> None:
-        return None
-
-    def buffered_slot(self, index: int) -> None:
-        return None
-
-    def wrote_plain(self, sequence: int) -> bool:
-        return False
 
 
 class _Known:
@@ -70,7 +51,7 @@ class _Known:
 
     def __init__(self, segment: Segment, end_offset: int) -> None:
         with segment.readable() as opened:
-            found, self._mark = os.fstat(opened.fd), _mark(opened.fd, end_offset)
+            found, self.fingerprint = os.fstat(opened.fd), fingerprint_of(opened.fd, end_offset)
         self.end_offset = end_offset
         self._file = found.st_dev, found.st_ino
         # Closed ones do not change any more. An unclosed one is held: its number is not given again meanwhile.
@@ -79,7 +60,8 @@ class _Known:
 
     def is_same(self, segment: Segment) -> bool:
         found = os.fstat(segment.fd)
-        return (found.st_dev, found.st_ino) == self._file and _mark(segment.fd, self.end_offset) == self._mark \
+        return (found.st_dev, found.st_ino) == self._file \
+            and fingerprint_of(segment.fd, self.end_offset) == self.fingerprint \
             and (self._closed is None or self._closed == (found.st_size, found.st_mtime_ns))
 
     @finalizer
@@ -88,19 +70,12 @@ class _Known:
             os.close(self._held)
 
 
-def _mark(fd: int, end_offset: int) -> bytes:
-    """Return the last entry's final bytes as a fingerprint: other entries differ in checksum and timestamp."""
-    start = max(end_offset - _MARK_BYTES, 0)
-    return os.pread(fd, end_offset - start, start)
-
-
 class _View(LogReading):
     """The log at one moment. Immutable, apart from what it caches about the files."""
 
     def __init__(self, directory: str, found: Found) -> None:
-        writer: Any = _NoWriter()
         newest = (found.segments or found.empty)[-1:]
-        super().__init__(directory, writer, _thread.RLock(), newest[0].header.tablet_id if newest else b"")
+        super().__init__(directory, None, _thread.RLock(), newest[0].header.tablet_id if newest else b"")
         self.last = found.last_operation()[0]
         ends = {scanned.segment.sequence: scanned.end_offset for scanned in found.unclosed}
         self._known = {s.sequence: _Known(s, ends.get(s.sequence, s.end_offset)) for s in found.segments}
@@ -135,6 +110,9 @@ class _View(LogReading):
             return segment
         segment.close()
         raise self._went(sequence)
+
+    def _fingerprint(self, segment: Segment) -> bytes:
+        return self._known[segment.sequence].fingerprint
 
     def _went(self, sequence: int) -> KuduStorageError:
         kept = [file.sequence for file in list_segments(self.path) if file.sequence is not None]
@@ -215,11 +193,9 @@ class ReadOnlyBackend(FileBackend):
                                 advice="refresh()")
         if index < 1:
             raise InvalidArgument(f"{index} is not a valid entry index")
-        start = self._checked_start(index, self.first_index, now.last.index)
-        entries: Iterator[Entry] = EntryIterator(now.source(now.look), start, index)
-        for entry in entries:
+        if (entry := now.find(index)) is not None:
             return entry
-        raise now.gone(index, now.look)
+        return now.get(self._checked_start(index, self.first_index, now.last.index), now.look)
 
     def view(self) -> tuple[dict[str, Any], SegmentList]:
         self.require_own()

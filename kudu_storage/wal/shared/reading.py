@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from typing import Any, TypeVar
 
+from kudu_storage._native.wal.extent import Extent
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.opid import MINIMUM_OPID
@@ -16,7 +17,7 @@ from kudu_storage.common.time_limits import GIVE_UP_POLL_S, given_up_when, limit
 from kudu_storage.errors import KuduStorageError, WaitTimeout
 from kudu_storage.wal.asyncio_support import sleep
 from kudu_storage.wal.log_gc import ClosedSegments
-from kudu_storage.wal.log_reader import LogReading, Place, View
+from kudu_storage.wal.log_reader import LogReading, View
 from kudu_storage.wal.log_recovery import Recovered
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.shared.files import SharedFiles
@@ -33,7 +34,7 @@ class SharedReading(LogReading):
     closed_segments: ClosedSegments
 
     def __init__(self, files: SharedFiles, writer: LogWriter, mutex: AbstractContextManager[bool]) -> None:
-        super().__init__(files.path, writer, mutex, files.settings.header.tablet_id)
+        super().__init__(files.path, writer, mutex, files.settings.header.tablet_id, Cell.FIRST_SEQUENCE)
         self._files, self._page = files, files.page
         self._known = -1, 0
 
@@ -48,7 +49,7 @@ class SharedReading(LogReading):
                 if self._version() != version:
                     continue
                 if history == self._known[0]:
-                    self.collected(self._page.load(Cell.ANCHOR_FLOOR))
+                    self.collected(first_sequence)
                     self.closed_segments.forget_below(first_sequence)
                 else:
                     self.truncated()
@@ -88,10 +89,8 @@ class SharedReading(LogReading):
             else:
                 if self._version() == version:
                     return result
-                if isinstance(result, Place):
-                    result.segment.close()
 
-    def locate(self, index: int, view: View) -> Place | None:
+    def locate(self, index: int, view: View) -> Extent | None:
         if self._page.history & 1:
             view()      # It waits for the rewrite, within the reader's timeout.
         return self.consistently(functools.partial(super().locate, index, view))

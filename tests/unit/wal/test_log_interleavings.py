@@ -228,7 +228,7 @@ def test_highly_compressible_payloads_are_read_back(tmp_path: Path, compression:
 
 def test_objects_not_created_by_a_log_raise_instead_of_crashing() -> None:
     from kudu_storage._native.wal.entries import CachedBatch
-    from kudu_storage._native.wal.lookup import SegmentPlaces
+    from kudu_storage._native.wal.extent import Extent, SegmentDescriptor
     from kudu_storage._native.wal.writer import Append, LogAppender
 
     with pytest.raises(InvalidArgument):
@@ -243,7 +243,8 @@ def test_objects_not_created_by_a_log_raise_instead_of_crashing() -> None:
         assert CachedBatch().last_index
     before = os.fstat(0)
     with pytest.raises(TypeError):
-        SegmentPlaces()  # type: ignore[call-arg]
+        Extent()  # type: ignore[call-arg]
+    SegmentDescriptor()
     assert os.fstat(0) == before
 
 
@@ -255,7 +256,7 @@ def test_a_log_cannot_be_copied(tmp_path: Path) -> None:
 def test_a_running_iterator_refuses_a_second_thread() -> None:
     inside, go_on = threading.Event(), threading.Event()
 
-    def source(index: int) -> list[Any]:
+    def source(*wanted: int) -> Any:
         inside.set()
         go_on.wait()
         raise Collected("gone")

@@ -16,7 +16,6 @@ from support.wal.typed_entries import commit, replicate
 from kudu_storage import Log
 from kudu_storage._native.wal.entries import Entry, EntryIterator
 from kudu_storage._native.wal.entry import parse_batch
-from kudu_storage._native.wal.lookup import Places, SegmentPlaces
 from kudu_storage._native.wal.segment import read_batch_at
 from kudu_storage.errors import (
     Collected,
@@ -206,25 +205,6 @@ def test_open_files_and_memory_are_bounded_in_the_process(tmp_path: Path) -> Non
     assert len(os.listdir("/proc/self/fd")) <= before
 
 
-def test_segment_places_refuse_inconsistent_arguments(tmp_path: Path) -> None:
-    fill(tmp_path, 10, 1)
-
-    def places(first: int, last: int, slots: bytes) -> SegmentPlaces:
-        return SegmentPlaces(os.open(tmp_path / "wal-000000001", os.O_RDONLY), sequence=1, first=first, last=last,
-                             first_offset=10, end_offset=100, codec=1, slots=slots)
-
-    for first, last, slots in ((0, 1, bytes(48)), (2, 1, b""), (1, 2, bytes(24)), (1, 1 << 62, bytes(24))):
-        with pytest.raises(InvalidArgument):
-            places(first, last, slots)
-    known = Places()
-    known.add(places(5, 9, bytes(24 * 5)))
-    assert (known.find(5), known.find(4), known.covers(9), known.covers(10), len(known)) == (None, None, True, False, 1)
-    with pytest.raises(InvalidArgument, match="already"):
-        known.add(places(9, 9, bytes(24)))
-    known.drop_below(10)
-    assert len(known) == 0
-
-
 # -- the iterator against protobuf -----------------------------------------------------------------------------------
 def by_protobuf(body: bytes) -> list[tuple[Any, ...]]:
     found: list[tuple[Any, ...]] = []
@@ -248,7 +228,7 @@ def by_iterator(body: bytes, directory: Path) -> list[tuple[Any, ...]]:
     finally:
         os.close(fd)
     given = iter([(chunk, (1 << 63) - 1)])
-    entries: Iterator[Entry] = EntryIterator(lambda index: next(given), 0, (1 << 63) - 1)
+    entries: Iterator[Entry] = EntryIterator(lambda *wanted: next(given), 0, (1 << 63) - 1)
     found = []
     try:
         for entry in entries:

@@ -213,11 +213,10 @@ def test_readers_see_one_history_or_the_next_while_operations_are_replaced(tmp_p
 # -- the account of it -------------------------------------------------------------------------------------------------
 def test_truncations_are_reported_to_readers_that_began_before_them() -> None:
     truncations = Truncations()
-    assert (truncations.count, truncations.since(0), truncations.replaced_from) == (0, (0, NEVER), NEVER)
+    assert (truncations.count, truncations.since(0)) == (0, (0, NEVER))
     for stayed in (10, 30, 20):
         truncations.add(stayed)
     assert [truncations.since(n) for n in range(4)] == [(3, 10), (3, 20), (3, 20), (3, NEVER)]
-    assert truncations.replaced_from == NEVER   # what is cut off is found by no place: these are forgotten as a whole
     truncations.add(5)
     assert [truncations.since(n)[1] for n in range(5)] == [5, 5, 5, 5, NEVER]
 

@@ -103,7 +103,7 @@ def test_an_entry_rewritten_during_a_lookup_is_not_reported_as_collected(tmp_pat
 
         monkeypatch.setattr(log._backend.writable().reading, "locate", locate)
         with pytest.raises(NotYetWritten, match="written again"):
-            log._backend.writable().reading.source(log._backend.writable().view)(2)
+            log._backend.writable().reading.source(log._backend.writable().view)(2, 2, 1)
 
 
 def test_writes_beside_replaced_ones_are_passed_on_as_they_were_logged(tmp_path: Path) -> None:

@@ -1,0 +1,221 @@
+"""Reads that miss the log cache return the log's true contents, whatever has happened to the segments kept open."""
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+from pathlib import Path
+
+import pytest
+from support.wal.typed_entries import commit, replicate
+
+from kudu_storage import Log
+from kudu_storage._native.messages.consensus_ops import prepare_ops
+from kudu_storage.errors import BadChecksum, Collected, LogClosed, NotYetWritten
+from kudu_storage.protos import pb
+
+OPTIONS = {"create": True, "durability": "os", "segment_size": "16KiB", "compression": "none", "cache_size": 0}
+
+
+def in_batches(parts):
+    batch = pb.LogEntryBatchPB.FromString(b"".join(parts))
+    return [entry.replicate.noop_request.payload_for_tests for entry in batch.entry]
+
+
+class Model:
+    """Changes a log and a list alike. A shared log is read through another opening than the one that changes it."""
+
+    def __init__(self, path, seed, options):
+        self.path, self.rng, self.options = path, random.Random(seed), {**OPTIONS, **options}
+        self.is_shared = "shared" in options
+        self.contents, self.term, self.first = [None], 1, 1
+        self.open()
+
+    def open(self):
+        self.log = Log.open(self.path, **self.options)
+        self.reader = Log.open(self.path, **self.options) if self.is_shared else self.log
+        self.iterator = self.view = None
+
+    def close(self):
+        self.reader.close()
+        self.log.close()
+
+    @property
+    def last(self):
+        return len(self.contents) - 1
+
+    def some_index(self):
+        return self.rng.randint(self.rng.choice([self.first, max(self.first, self.last - 12)]), self.last)
+
+    def append(self):
+        rng = self.rng
+        payloads = [rng.randbytes(8) * rng.choice([1, 1, 30]) + rng.randbytes(rng.choice([0, 900]))
+                    for _ in range(rng.choice([1, 1, 3, 9]))]
+        messages = [replicate(self.term, index, payload=data) for index, data in enumerate(payloads, self.last + 1)]
+        self.log.append_replicate(*messages, replace=True).wait()
+        self.contents += payloads
+        if rng.random() < 0.3:
+            self.log.append_commit(commit(self.term, self.first)).wait()
+
+    def replace(self):
+        del self.contents[max(self.some_index(), self.last - 30, self.first + 1):]
+        self.term += 1
+        self.append()
+
+    def truncate(self):
+        del self.contents[max(self.some_index(), self.last - 30) + 1:]
+        self.log.truncate_after(self.last)
+
+    def collect(self):
+        with self.log.anchor(self.some_index(), "the model"):
+            self.log.gc()
+        self.first = self.log.first_index
+
+    def evict(self):
+        if not self.is_shared:
+            self.log.writer.evict(self.some_index())
+
+    def reopen(self):
+        self.close()
+        self.open()
+
+    def check_reads(self):
+        log, first, size = self.reader, self.some_index(), self.rng.choice([1, 3000, 1 << 30])
+        last = self.rng.randint(first, self.last)
+        reads = [(lambda: [bytes(log.get(first))], first), (lambda: list(log.payloads(first, size)), self.last),
+                 (lambda: list(map(bytes, log.tail(first, timeout=0))), self.last),
+                 (lambda: in_batches(log.read_batches(first, last, size)), last)]
+        if not self.is_shared:
+            reads.append((lambda: [op.noop_request.payload_for_tests
+                                   for piece, _ in log.prepare_batches(first, last, size, prepare_ops)
+                                   for op in pb.ConsensusRequestPB.FromString(piece).ops], last))
+        for read, end in self.rng.sample(reads, 2):
+            found, expected = read(), self.contents[first:end + 1]
+            assert found and found == (expected if size == 1 << 30 else expected[:len(found)])
+        with pytest.raises(NotYetWritten):
+            log.get(self.last + 1)
+        for read in (log.get, log.read) if self.first > 1 else ():
+            with pytest.raises(Collected):
+                read(self.first - 1)
+
+    def check_older_iterator(self):
+        if self.iterator is None:
+            self.begin, self.returned = self.some_index(), []
+            self.iterator = self.reader.payloads(self.begin)
+        index = self.begin + len(self.returned)
+        try:
+            self.returned.append(next(self.iterator))
+        except Collected:
+            assert index < self.first
+        except NotYetWritten:
+            assert index > self.last or self.returned != self.contents[self.begin:index]
+        except StopIteration:
+            pass
+        else:
+            assert self.returned == self.contents[self.begin:index + 1]
+            return
+        self.iterator = None
+
+    def check_older_view(self):
+        if self.view is None:
+            self.view, self.viewed = Log.open(self.path, read_only=True, key=self.options.get("key")), self.contents[:]
+            assert list(self.view.payloads()) == self.contents[self.first:]
+        index = self.rng.randint(self.view.first_index, self.view.last.index)
+        try:
+            assert bytes(self.view.get(index)) == self.viewed[index]
+        except (Collected, NotYetWritten):
+            self.view = None
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))])
+@pytest.mark.parametrize("options", [{}, {"compression": "lz4", "cache_size": "8KiB", "key": bytes(32)},
+                                     {"shared": True}], ids=["plain", "lz4, encrypted and cached", "shared"])
+def test_every_read_returns_the_true_contents(options, seed, tmp_path):
+    with contextlib.closing(Model(tmp_path, seed, options)) as model:
+        steps = {model.append: 40, model.replace: 5, model.truncate: 2, model.collect: 3, model.evict: 4,
+                 model.reopen: 1}
+        model.append()
+        for step in model.rng.choices(list(steps), list(steps.values()), k=500 if seed else 100):
+            step()
+            model.check_reads()
+            model.check_older_iterator()
+            model.check_older_view()
+
+
+def payload(index):
+    return b"%05d" % index * 200
+
+
+def open_segments(path):
+    links = (os.path.realpath(link) for link in Path("/proc/self/fd").iterdir())
+    return [link for link in links if link.startswith(f"{path.resolve()}/wal-")]
+
+
+@pytest.fixture
+def log(tmp_path):
+    with Log.open(tmp_path, **OPTIONS) as opened:
+        for index in range(1, 101):
+            opened.append(payload(index)).wait()
+        yield opened
+
+
+def test_a_pass_over_a_log_leaves_only_its_last_segment_open(log, tmp_path):
+    assert len(list(log.read())) == 100
+    assert len(set(open_segments(tmp_path))) == 1
+    log.close()
+    assert not open_segments(tmp_path)
+
+
+def test_no_reader_keeps_a_collected_segment_open(log, tmp_path):
+    with Log.open(tmp_path, read_only=True) as view:
+        for index in range(1, 101):
+            assert in_batches(log.read_batches(index, index, 1)) == [bytes(view.get(index))] == [payload(index)]
+        assert log.gc().segments
+        assert not [link for link in open_segments(tmp_path) if link.endswith("(deleted)")]
+        with pytest.raises(Collected):
+            view.get(1)
+
+
+def test_corruption_of_an_open_segment_fails_only_its_batch_until_the_file_is_restored(log, tmp_path):
+    path = tmp_path / "wal-000000001"
+    intact = path.read_bytes()
+    assert bytes(log.get(5)) == payload(5)
+    path.write_bytes(intact.replace(payload(5), payload(0)))
+    for read in lambda: log.get(5), lambda: list(log.read()), lambda: log.read_batches(1, 9, 1 << 20):
+        assert [bytes(log.get(index)) for index in (4, 6)] == [payload(4), payload(6)]
+        with pytest.raises(BadChecksum, match=path.name):
+            read()
+    path.unlink()
+    path.write_bytes(intact)
+    assert bytes(log.get(5)) == payload(5)
+
+
+@pytest.mark.parametrize("step", ["locate", "slots"])
+def test_a_replacement_in_the_middle_of_a_read_is_noticed(step, log, monkeypatch):
+    original = getattr(log._backend.writable().reading, step)
+
+    def overtaken(*arguments):
+        monkeypatch.undo()
+        result = original(*arguments)
+        log.append_replicate(replicate(2, 5, payload=b"new"), replace=True).wait()
+        return result
+
+    monkeypatch.setattr(log._backend.writable().reading, step, overtaken)
+    assert [bytes(log.get(5)) for _ in range(2)] == [b"new", b"new"]
+
+
+@pytest.mark.real_kernel
+def test_a_forked_child_neither_reads_nor_keeps_the_open_segments(log, tmp_path):
+    assert bytes(log.get(1)) == payload(1)
+    entries = log.read(1)
+    if (child := os.fork()) == 0:
+        code = 1
+        try:
+            for read in lambda: log.get(1), lambda: next(entries):
+                with pytest.raises(LogClosed):
+                    read()
+            code = sum(link.endswith("wal-000000001") for link in open_segments(tmp_path))
+        finally:
+            os._exit(code)
+    assert os.waitpid(child, 0)[1] == 0
+    assert bytes(next(entries)) == payload(1)
