@@ -46,21 +46,25 @@ def _bench_in(work_dir: Path) -> Bench:
 
 
 def measure(request: pytest.FixtureRequest, cell: Cell) -> list[Result]:
-    """Measure a cell whose systems are the log and a C program, and return the log's result of each round."""
+    """Measure a cell whose systems are the log and at most one C program, and return the log's result of each round."""
     benchmark: Any = request.getfixturevalue("benchmark")
     bench = _bench_in(request.getfixturevalue("work_dir"))
     runs: dict[str, list[Result]] = {system: [] for system in cell.systems}
-    ours, limits = runs.values()
+    ours, *peers = runs.values()
+    limits = peers[0] if peers else []
     floors: list[float] = []
 
     def run_round() -> None:
         for system in cell.systems[::-1] if len(ours) % 2 else cell.systems:
             runs[system].append(bench.run_once(cell, system, {}))
-        if (floor := floor_of(bench, cell, ours[-1], limits[-1])) is not None:
+        if limits and (floor := floor_of(bench, cell, ours[-1], limits[-1])) is not None:
             floors.append(floor)
         _TIME.seconds += 1 / ours[-1]["entries_per_s"]
 
     benchmark.pedantic(run_round, rounds=request.config.getoption("rounds", 3))
+    if not limits:
+        benchmark.extra_info.update(entry_bytes=cell.entry_bytes, limit_entries_per_s=None)
+        return ours
     spread = Spread.of([run["entries_per_s"] / limit["entries_per_s"] for run, limit in zip(ours, limits, strict=True)])
     assert spread is not None
     benchmark.extra_info.update(entry_bytes=cell.entry_bytes, over_limit=dataclasses.astuple(spread),

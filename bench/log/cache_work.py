@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+from bench.log.best_hits import best_hit_rate
 from bench.log.compare.peers import prepared_batches
 from bench.log.compare.work import Clock, Result, Spec, drop_from_page_cache, peak_rss_bytes, read_pool, warm_up
 from kudu_servers.tablet_replica.log_caches import LogCaches
@@ -58,7 +59,8 @@ class Leader:
         self.fast = [Follower(log) for log in self.logs]
         self.lagging = [Follower(log) for log in self.logs]
         self._caches = LogCaches(LIMIT_BYTES)
-        self._cache_peak_bytes = 0
+        self._cache_peak_bytes = self._batch_memory_bytes = 0
+        self._read_counts: list[int] = []       # the batches that a lagging follower has read after each append
 
     def replicate(self, lagging_index: Callable[[int], int], *, releases: bool) -> None:
         """Append everything. `lagging_index` says how far the lagging follower reads at a given last index."""
@@ -69,6 +71,8 @@ class Leader:
                 lagging.read_to(lagging_index(last_index), self.batch)
                 self._caches.evict(log, lagging.last_index if releases else 0)
                 self._cache_peak_bytes = max(self._cache_peak_bytes, self._caches.used_bytes)
+                self._batch_memory_bytes = self._batch_memory_bytes or self._cache_peak_bytes
+            self._read_counts.append(self.lagging[0].batch_count)
 
     def catch_up(self) -> None:
         for follower in self.lagging:
@@ -80,6 +84,8 @@ class Leader:
         assert all(follower.last_index == log.last.index for follower, log in zip(self.lagging, self.logs, strict=True))
         return {**result, "cache_limit_bytes": LIMIT_BYTES, "cache_peak_bytes": self._cache_peak_bytes,
                 "memory_rise_bytes": peak_rss_bytes() - self._memory_before_bytes,
+                "best_hit_rate": best_hit_rate(self._read_counts, len(self.logs),
+                                               LIMIT_BYTES // self._batch_memory_bytes),
                 "hit_rate": sum(f.hit_count for f in self.lagging) / sum(f.batch_count for f in self.lagging)}
 
 
@@ -97,6 +103,8 @@ def run(spec: Spec) -> Result:
             leader.replicate(lambda last: whole_requests(last - limit_count // 2), releases=False)
         elif workload == "slow-follower":   # At half the speed, it pins ever more entries, until they exceed the limit.
             leader.replicate(lambda last: whole_requests(last // 2), releases=True)
+        elif workload == "above-limit":     # The follower keeps pace, but its lag is a tenth above the limit.
+            leader.replicate(lambda last: last - limit_count * 11 // 10 // leader.batch * leader.batch, releases=True)
         elif workload == "many-logs":       # Together the followers pin one and a half times the limit.
             leader.replicate(lambda last: last - limit_count * 3 // 2 // LOG_COUNT, releases=True)
         else:                               # The follower is down while the log is written, which is not timed.

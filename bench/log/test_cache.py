@@ -20,10 +20,11 @@ def measure_at_limit(request: pytest.FixtureRequest, kind: str, workload: str) -
     for run in runs:
         assert run["entries"] * ENTRY_BYTES >= 2 * run["cache_limit_bytes"], "the workload is too small to evict"
         assert 0 <= run["cache_limit_bytes"] - run["cache_peak_bytes"] < BATCH_MEMORY_BYTES_MAX
+        assert run["hit_rate"] <= run["best_hit_rate"]
     request.getfixturevalue("benchmark").extra_info.update(
         hit_rate=statistics.median(run["hit_rate"] for run in runs),
         **{name: max(run[name] for run in runs)
-           for name in ("cache_limit_bytes", "cache_peak_bytes", "memory_rise_bytes")})
+           for name in ("cache_limit_bytes", "cache_peak_bytes", "memory_rise_bytes", "best_hit_rate")})
     return runs
 
 
@@ -31,6 +32,7 @@ def measure_at_limit(request: pytest.FixtureRequest, kind: str, workload: str) -
 @pytest.mark.parametrize(("workload", "has_misses"), [
     pytest.param("eviction", False, id="eviction at the limit"),
     pytest.param("slow-follower", True, id="slow follower"),
+    pytest.param("above-limit", True, id="lag just above the limit"),
     pytest.param("many-logs", True, id="16 logs, one limit")])
 def test_appending_with_followers(request: pytest.FixtureRequest, workload: str, has_misses: bool) -> None:
     for run in measure_at_limit(request, "replicate", workload):

@@ -17,10 +17,11 @@ def test_sizes_and_batches(request: pytest.FixtureRequest, entry_bytes: int, bat
     measure(request, Cell("sizes", "append", SYSTEMS, entry_bytes=entry_bytes, batch=batch, mode="prepared"))
 
 
-@in_table("WAL: codecs, 1KiB x 16, not synced; C compresses only with LZ4")
+@in_table("WAL: codecs, 1KiB x 16, not synced; C has only LZ4")
 @pytest.mark.parametrize("codec", ["lz4", "snappy", "zlib"])
 def test_codecs(request: pytest.FixtureRequest, codec: str) -> None:
-    measure(request, Cell("codecs", "append", SYSTEMS, entry_bytes=1024, batch=16, mode="prepared", compression=codec,
+    systems = SYSTEMS if codec == "lz4" else SYSTEMS[:1]
+    measure(request, Cell("codecs", "append", systems, entry_bytes=1024, batch=16, mode="prepared", compression=codec,
                           calls_max=256 if codec == "zlib" else 2048))
 
 

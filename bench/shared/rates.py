@@ -19,12 +19,13 @@ def rate_tables(results: list[Result]) -> dict[str, list[str]]:
 def _row(result: Result, saved: list[Result]) -> dict[str, str]:
     info, rate = result["extra_info"], 1 / result["median"]
     limit, entry_mb = info["limit_entries_per_s"], info["entry_bytes"] / 1e6
-    row = {"": result["param"], "entries/s": f"{rate:,.0f}", "MB/s": f"{rate * entry_mb:,.1f}",
-           "C entries/s": f"{limit:,.0f}", "C MB/s": f"{limit * entry_mb:,.1f}",
-           "ours / C": "{:.2f} ({:.2f}-{:.2f})".format(*info["over_limit"]),
-           "floor / C": "" if info.get("floor") is None else f"{info['floor']:.2f}"}
+    row = {"": result["param"], "entries/s": f"{rate:,.0f}", "MB/s": f"{rate * entry_mb:,.1f}"}
+    if limit is not None:
+        row |= {"C entries/s": f"{limit:,.0f}", "C MB/s": f"{limit * entry_mb:,.1f}",
+                "ours / C": "{:.2f} ({:.2f}-{:.2f})".format(*info["over_limit"]),
+                "floor / C": "" if info.get("floor") is None else f"{info['floor']:.2f}"}
     if "hit_rate" in info:
-        row |= {"hits": f"{info['hit_rate']:.0%}",
+        row |= {"hits": f"{info['hit_rate']:.0%}", "best hits": f"{info['best_hit_rate']:.0%}",
                 "cache MiB": f"{info['cache_peak_bytes'] / 2**20:.1f} of {info['cache_limit_bytes'] / 2**20:.0f}",
                 "peak MiB": f"{info['memory_rise_bytes'] / 2**20:.1f}"}
     return row | {f"now / {other['source'][:12]}": f"{rate * other['median']:.2f}" for other in saved}
