@@ -22,6 +22,9 @@ REPLICA_FLAGS: Final = (
          accepts=NOT_NEGATIVE),
     Flag("log_compression_codec", "lz4", "Compression codec of the WAL: lz4, snappy, zlib or no_compression.",
          choices=("lz4", "snappy", "zlib", "no_compression", "none")),
+    Flag("log_zero_ahead", True,
+         "Write zeros ahead of small WAL appends. That makes them and their syncs cheaper on ext4, but can double the "
+         "bytes that the disk writes."),
     Flag("log_cache_size_limit_mb", 16,
          "Size limit of each tablet's log cache, which keeps recent operations in memory for replication, in MiB.",
          least=1, most=1024, accepts=NOT_NEGATIVE),
@@ -74,7 +77,7 @@ def tablet_options(flags: Flags) -> TabletOptions:
     latency = SyncLatency(flags["log_inject_latency_ms_mean"] / 1000, flags["log_inject_latency_ms_stddev"] / 1000)
     return TabletOptions(
         injected_log_latency=latency if flags["log_inject_latency"] else None,
-        log={"durability": "fsync" if flags["log_force_fsync_all"] else "os",
+        log={"durability": "fsync" if flags["log_force_fsync_all"] else "os", "zero_ahead": flags["log_zero_ahead"],
              "segment_size": flags["log_segment_size_mb"] * MIB, "cache_size": flags["log_cache_size_limit_mb"] * MIB,
              "compression": flags["log_compression_codec"].replace("no_compression", "none")},
         timing=replace(TABLET_TIMING, heartbeat_us=heartbeat_us,

@@ -48,6 +48,7 @@ class LogOptions:
     waits_for_room: bool = False
     archive: ArchiveOptions | None = None
     scrub: ScrubOptions | None = None
+    zero_ahead: bool = True
 
     @property
     def codec(self) -> int:
@@ -59,7 +60,8 @@ def check_log_options(*, durability: str = "fsync", segment_size: int | str = SE
                       compression: str = "none", queue_size: int | str = 0, cache_size: int | str = 0,
                       retention: RetentionPolicy | None = None, auto_gc: bool = False,
                       when_full: str = "raise", archive: object = None,
-                      archive_timeout: object = ARCHIVE_TIMEOUT, scrub: ScrubOptions | None = None) -> LogOptions:
+                      archive_timeout: object = ARCHIVE_TIMEOUT, scrub: ScrubOptions | None = None,
+                      zero_ahead: bool = True) -> LogOptions:
     """Parse these options of Log.open(). Raises InvalidArgument for invalid ones."""
     mode, interval = _durability(durability)
     if not isinstance(compression, str) or compression not in CODECS:
@@ -72,11 +74,12 @@ def check_log_options(*, durability: str = "fsync", segment_size: int | str = SE
     if max(queue, cache) > _MEMORY_MAX:
         raise InvalidArgument(f"queue_size ({queue} bytes) or cache_size ({cache} bytes) is larger than a process "
                               "can allocate")
-    check_types(retention=(retention, RetentionPolicy), auto_gc=(auto_gc, bool))
+    check_types(retention=(retention, RetentionPolicy), auto_gc=(auto_gc, bool), zero_ahead=(zero_ahead, bool))
     if when_full not in ("raise", "wait"):
         raise InvalidArgument(f"unknown when_full mode {when_full!r}", advice='"raise" or "wait"')
     return LogOptions(durability, mode, interval, size, compression, queue, cache, retention or RetentionPolicy(),
-                      auto_gc, when_full == "wait", check_archive(archive, archive_timeout), scrub)
+                      auto_gc, when_full == "wait", check_archive(archive, archive_timeout), scrub,
+                      zero_ahead is not False)
 
 
 def check_archive(archive: object, timeout: object, *, read_only: bool = False) -> ArchiveOptions | None:

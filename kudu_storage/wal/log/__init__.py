@@ -97,7 +97,8 @@ class Log(LogAppender):
              when_full: str = "raise", shared: bool = False, key: bytes | None = None,
              archive: str | os.PathLike[str] | None = None,
              archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: Duration | None = None,
-             scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None) -> Log:
+             scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None,
+             zero_ahead: bool = True) -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -134,6 +135,8 @@ class Log(LogAppender):
             scrub: Verify all closed segments on the disk this often, in a thread: seconds, an age such as "7d", or True
                 for a week. `stats()["scrub"]` has the results.
             scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
+            zero_ahead: Write zeros ahead of small appends. That makes them and their syncs cheaper on ext4, but can
+                double the bytes that the disk writes. In a shared log, it applies to this process's appends.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -159,7 +162,7 @@ class Log(LogAppender):
         options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
                                     queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
                                     when_full=when_full, archive=archive, archive_timeout=archive_timeout,
-                                    scrub=check_scrub(scrub, scrub_rate, read_only=read_only))
+                                    scrub=check_scrub(scrub, scrub_rate, read_only=read_only), zero_ahead=zero_ahead)
         if read_only:
             check_types(tablet_id=(tablet_id, str))
             unlock_log(place, provider)

@@ -193,6 +193,7 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
     writer = LogWriter(
         directory.path, header_before=before, header_after=after, codec=options.codec, durability=options.durability,
         interval_s=options.interval_s, segment_bytes=options.segment_bytes, queued_bytes_max=options.queued_bytes_max,
+        zero_ahead=options.zero_ahead,
         cache_bytes_max=options.cache_bytes_max, sequence=recovered.sequence, term=max(last.term, term),
         last_term=last.term, next_index=last.index + 1, last_timestamp=recovered.last_timestamp,
         lock=directory.identity, truncations=truncations, disk=directory.disk,

@@ -43,6 +43,16 @@ def test_zero_fill_is_only_for_small_groups_and_overwrites_no_entry(durability, 
     assert payloads_in(tmp_path) == payloads
 
 
+@pytest.mark.parametrize("zero_ahead", [True, False])
+def test_an_option_turns_the_zeros_off_also_after_a_truncation(zero_ahead, tmp_path):
+    with Log.open(tmp_path, create=True, disk=(disk := RecordingDisk()), zero_ahead=zero_ahead) as log:
+        for _ in range(2):
+            for _ in range(2 * SMALL_GROUPS_MIN):
+                log.append(b"small").wait()
+            log.truncate_after(1)
+    assert any(size > 16 * KIB for size in zero_writes(disk)) == zero_ahead
+
+
 @pytest.mark.parametrize("durability", ["fsync", "os"])
 def test_zeros_stay_within_segments_and_behind_each_piece_of_a_group(durability, tmp_path):
     """A group is written in pieces of 512 KiB before compression, and these shrink to a few KiB."""
