@@ -4,7 +4,7 @@
 read_only.py implement it. The hot paths are native (core.pyx writes, segment.pyx reads). A Log is thread-safe. Nothing
 is acknowledged before it is as durable as `durability` requires.
 
-Sharing, archives, backups, the scrub and asyncio are imported where they are used, so that other programs start faster.
+Sharing, archives, backups, the scrub and asyncio are imported where they are used, so that other logs start faster.
 """
 from __future__ import annotations
 

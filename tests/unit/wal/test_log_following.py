@@ -160,8 +160,9 @@ def test_an_entry_replaced_before_the_task_resumes_causes_no_timeout(tmp_path: P
 
 def test_entries_replaced_during_a_read_are_read_again(tmp_path: Path) -> None:
     class CutWithin(LogFollower):
-        def _entries(self, log: Log, *arguments: Any) -> Iterator[Entry]:
-            for entry in super()._entries(log, *arguments):
+        def _entries(self, backend: Any, *arguments: Any) -> Iterator[Entry]:
+            log = backend.public
+            for entry in super()._entries(backend, *arguments):
                 yield entry
                 if bytes(entry) == b"old":
                     log.truncate_after(1)
@@ -169,7 +170,7 @@ def test_entries_replaced_during_a_read_are_read_again(tmp_path: Path) -> None:
 
     async def main(log: Log) -> None:
         await log.append_many([b"first", b"old", b"older"])
-        follower = CutWithin(log, 2, None)
+        follower = CutWithin(log._backend, 2, None)
         assert await take(follower, 2) == [b"new", b"newer"]
 
     run(main, tmp_path)
