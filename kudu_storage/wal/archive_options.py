@@ -2,10 +2,11 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
 from kudu_storage.common import arguments
+from kudu_storage.common.structs import struct
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
@@ -13,7 +14,7 @@ from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
 _TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class ArchiveOptions:
     """Where a log is archived, and how soon.
 

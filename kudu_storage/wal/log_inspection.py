@@ -10,13 +10,13 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from typing import Any, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BadFormat,
     Contradiction,
@@ -97,7 +97,7 @@ def verify_written(path: str, end_offset: int) -> None:
             raise error
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Scanned:
     """A scanned segment: its entries, and where they end."""
 
@@ -107,7 +107,7 @@ class Scanned:
     is_lossy: bool      # What looks like an entry follows the end.
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Found:
     """The state of a log on disk: its segments by sequence number, the scan of the last, and the facts of the others.
 

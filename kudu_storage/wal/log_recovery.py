@@ -15,10 +15,11 @@ import struct
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common import structs
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
@@ -44,7 +45,7 @@ INDEX_MAX: Final = 1 << 62
 _PIECE_BYTES: Final = MIB
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class Recovered:
     """The position at which a recovered log continues."""
 

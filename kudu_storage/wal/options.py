@@ -1,11 +1,11 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
@@ -32,7 +32,7 @@ _INTERVAL_MAX_S: Final = 86_400.0
 _MEMORY_MAX: Final = 1 << 47
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class LogOptions:
     """Validated log options. Create them with check_log_options()."""
 

@@ -15,11 +15,12 @@ import resource
 import struct
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner, find_entry_header, read_batch_at
+from kudu_storage.common import structs
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import (
     BadFormat,
@@ -61,7 +62,7 @@ _SEQUENCE = re.compile(r"wal-([0-9]{1,18})\Z")
 _REPAIR: Final = "kudu-storage wal repair --out DIR copies what is intact"
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class SegmentFile:
     """A file that Kudu would treat as a segment. `sequence` comes from its name, and is None if that is not a number.
     """
@@ -104,7 +105,7 @@ def sequence_of_name(name: str) -> int | None:
     return int(match.group(1)) if match else None
 
 
-@dataclass(slots=True)
+@structs.struct()
 class Segment:
     """An open segment. It owns its descriptor: close it, or use it as a context manager.
 

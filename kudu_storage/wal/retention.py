@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
+from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds, utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
@@ -71,7 +72,7 @@ class SegmentFacts:
     is_open: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class ArchiveFacts:
     """A log's archive. It has the segments up to `last_sequence`, and `error` says why its last attempt failed."""
 

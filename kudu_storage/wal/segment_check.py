@@ -7,11 +7,11 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Generator, Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, BlankSegment, Contradiction, DiskError, KuduStorageError, MissingOperations
 from kudu_storage.wal.reader import Segment, SegmentFile
 from kudu_storage.wal.report import Problem, SegmentReport
@@ -25,7 +25,7 @@ _LOOK_S: Final = 0.005
 ChunkHook = Callable[[BatchChunk], None]
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Batches:
     """Consecutive intact batches of the segment `sequence`: the first `count` of `chunk`."""
 

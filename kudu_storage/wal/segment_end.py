@@ -5,9 +5,10 @@ J2  A problem that implies missing entries stops replay. A problem with the foot
 """
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem, SegmentStatus
@@ -15,7 +16,7 @@ from kudu_storage.wal.report import Problem, SegmentStatus
 _SAVE = "kudu-storage wal repair --out DIR copies what is intact"
 
 
-@dataclass(slots=True)
+@struct()
 class SegmentEnd:
     """How a segment ends. `offset` is the first byte after the valid entries; `lossy` means that entries may be
     missing.

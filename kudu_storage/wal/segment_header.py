@@ -1,11 +1,11 @@
 """Builds the header of a new log segment: tablet id, compression codec and schema."""
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.schema import types
@@ -18,7 +18,7 @@ _SCHEMA_VERSION_MAX: Final = (1 << 32) - 1
 OPAQUE_SCHEMA: Final = Schema((ColumnSchema("index", types.BY_NAME["INT64"], is_key=True, id=10),))
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class SegmentHeader:
     """A LogSegmentHeaderPB without its sequence number. `schema` comes from schema_fields()."""
 

@@ -15,10 +15,11 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Literal
 
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BlankSegment,
     Contradiction,
@@ -54,7 +55,7 @@ _ATTEMPTS_MAX: Final = 20
 Verdict = Literal["member", "copy", "foreign", "blank", "unreadable"]
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class SurveyedFile:
     """A file with a segment's name.
 
@@ -98,7 +99,7 @@ class SurveyedFile:
             self.segment.close()
 
 
-@dataclass(slots=True)
+@struct()
 class Survey:
     """The files of a log, in log order. It owns their descriptors: close it, or use it as a context manager.
 
