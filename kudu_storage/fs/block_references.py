@@ -2,15 +2,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
 
+from kudu_storage.common.structs import struct
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK
 
 COLUMN, REDO, UNDO, BLOOM, ADHOC_INDEX = "column", "redo", "undo", "bloom", "adhoc-index"
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class BlockReference:
     """One block of a rowset, and its role."""
 

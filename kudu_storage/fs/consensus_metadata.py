@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.fs.files.replacement import replace_file
@@ -36,7 +37,7 @@ class Peer:
     port: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class ConsensusMetadata:
     """A replica's persistent Raft state. `message` is the entire ConsensusMetadataPB, and must not be modified."""
 

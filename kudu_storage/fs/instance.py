@@ -2,10 +2,10 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, write_single
 from kudu_storage.fs.files.server_keys import wrapped_key_in
@@ -14,7 +14,7 @@ from kudu_storage.protos import pb
 TYPE: Final = "kudu.InstanceMetadataPB"
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Instance:
     """Identity of a server's directories."""
 

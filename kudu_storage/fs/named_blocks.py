@@ -6,9 +6,10 @@ Does blocking I/O, and writes nothing.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids
 from kudu_storage.fs.files.layout import TABLET_META, TabletFiles, superblocks_in
@@ -21,7 +22,7 @@ from kudu_storage.protos import enum_name, pb
 _EXAMPLES_MAX = 3
 
 
-@dataclass(slots=True)
+@struct()
 class NamedBlocks:
     """The blocks that all superblocks of a directory reference."""
 

@@ -2,10 +2,11 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.protos import enum_name, pb
@@ -21,7 +22,7 @@ COPYING: Final = "TABLET_DATA_COPYING"
 NOTHING_DURABLE: Final = -1
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RowSetMetadata:
     """What replay needs to know about one flushed rowset."""
 
@@ -30,7 +31,7 @@ class RowSetMetadata:
     live_row_count: int | None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Superblock:
     """A replica's metadata. `message` is the entire TabletSuperBlockPB, and must not be modified."""
 

@@ -3,12 +3,12 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.uninterrupted import interruptible
 from kudu_storage.common.backoff import backoff_s
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, NotFound, ViewOutdated
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.wal.reader import list_segments
@@ -35,7 +35,7 @@ def end_of_log(files: TabletFiles) -> list[FileIdentity | None]:
     return []
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class FilesVersion:
     """Identifies a replica's superblock and log directory. A flush replaces the one, and Kudu's start the other."""
 

@@ -1,8 +1,9 @@
 """Loads the metadata files that replay needs. Errors in them become problems in the report, not exceptions."""
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
@@ -12,7 +13,7 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.wal.report import Problem
 
 
-@dataclass(slots=True)
+@struct()
 class ReplicaMetadata:
     """A replica's metadata files. Each is None if it is absent or unreadable."""
 

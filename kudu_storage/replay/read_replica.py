@@ -10,7 +10,6 @@ L3  A log that merely ends early, as after a power loss, is trusted. The rows ar
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -19,6 +18,7 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.structs import struct
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import enum_name
 from kudu_storage.replay.log._replayer import Replayer
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class ReadReplica:
     """A replica after its log was read. Operations with a COMMIT are applied in order; the others wait.
 

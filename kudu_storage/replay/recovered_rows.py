@@ -5,12 +5,13 @@ The effects of a crash or power loss are handled as a server handles them. Any o
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InternalError, MissingOperations, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
@@ -53,7 +54,7 @@ class PendingOperation(NamedTuple):
     result: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RecoveredRows:
     """Recovered rows that will be written to.
 
@@ -86,7 +87,7 @@ class RecoveredRows:
     extra_config: pb.TableExtraConfigPB | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RowsToRead:
     """Recovered rows that are only read. `applied` and `newest` are their last operation and its timestamp, 0 if there
     is none.
@@ -98,7 +99,7 @@ class RowsToRead:
     report: ReplayReport
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class SettledRows:
     """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`.
 

@@ -7,9 +7,11 @@ from __future__ import annotations
 import datetime
 import struct
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from decimal import Context, Decimal
 from typing import Final
+
+from kudu_storage.common import structs
 
 SIGNED: Final = {"c": 1, "s": 2, "i": 4, "l": 8}            # bytes of a value, by format
 UNSIGNED: Final = {"C": 1, "S": 2, "I": 4, "L": 8}
@@ -33,7 +35,7 @@ STORED_TYPE: Final = "kudu.type"
 _EXTENSION: Final = "ARROW:extension:name"
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class ArrowField:
     """A column of an Arrow schema. `format` is that of its values; `indices` is that of a dictionary's indices, or "".
     """

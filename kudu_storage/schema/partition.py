@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Any, Final
 
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.schema.cell_text import debug_text
 from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
@@ -44,7 +45,7 @@ def murmur2_64(data: bytes, seed: int = 0) -> int:
     return h ^ h >> 47
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class HashDimension:
     """One level of hashing. Columns are positions in the table's schema."""
 
@@ -53,7 +54,7 @@ class HashDimension:
     seed: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RangeHashSchema:
     """Hash dimensions that one range has instead of the table's. Bounds are encoded; an empty upper one is open."""
 
@@ -62,7 +63,7 @@ class RangeHashSchema:
     dimensions: tuple[HashDimension, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Partition:
     """One tablet's share of the key space: bounds [start, end) of partition keys; an empty end is open."""
 

@@ -19,10 +19,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntEnum
 from typing import Final
 
+from kudu_storage.common import structs
 from kudu_storage.errors import BadFormat, Contradiction
 from kudu_storage.schema.cell_text import column_text, debug_text, row_text
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -68,7 +69,7 @@ _RANGE_OPS: Final = {0: "UNKNOWN", 4: "SPLIT_ROW", 6: "RANGE_LOWER_BOUND", 7: "R
                      8: "EXCLUSIVE_RANGE_LOWER_BOUND", 9: "INCLUSIVE_RANGE_UPPER_BOUND"}
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class RowFailure:
     """Why a row was rejected: the name of Kudu's status code, and the message."""
 
@@ -79,7 +80,7 @@ class RowFailure:
         return f"{self.code}: {self.message}"
 
 
-@dataclass(slots=True)
+@structs.struct()
 class RowOperation:
     """One decoded row operation, indexed by the tablet's column positions.
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from kudu_storage.common.arguments import values_in
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.keys import decode_key, encode_key_cell, prefix_end
@@ -232,7 +233,7 @@ class Column:
 
 
 # -- what predicates say about keys ------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class KeyRange:
     """Only encoded keys in [lower, upper) can match; None leaves a bound open. `rest` has the remaining predicates."""
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import secrets
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -50,7 +49,7 @@ def new_tablet(roots: ServerRoots, schema: Schema, *, table_name: str, tablet_id
     Args:
         data_dir_count: The number of data directories that its blocks spread over; 0 means all.
     """
-    tablet_id = secrets.token_hex(16) if tablet_id is None else text(tablet_id, "a tablet's id")
+    tablet_id = os.urandom(16).hex() if tablet_id is None else text(tablet_id, "a tablet's id")
     if not is_tablet_id(tablet_id):
         raise InvalidArgument(f"{tablet_id!r} is not a valid tablet id", advice="32 hexadecimal digits in lower case")
     history_seconds = checked_history_seconds(history_seconds)
@@ -132,7 +131,7 @@ def _begin_log(roots: ServerRoots, tablet_id: str, schema: Schema, compression: 
 
 def _write_superblock(roots: ServerRoots, tablet_id: str, schema: Schema, table_name: str,
                       data_dirs: Sequence[str], history_seconds: int, version_id: int | None, disk: Disk) -> None:
-    message = unpartitioned_superblock(tablet_id, secrets.token_hex(16), table_name, schema, history_seconds)
+    message = unpartitioned_superblock(tablet_id, os.urandom(16).hex(), table_name, schema, history_seconds)
     store_version_column_id(message.extra_config, version_id)
     message.data_dir_group.uuids.extend(uuid.encode() for uuid in data_dirs)
     write_superblock(roots.metadata_root / TABLET_META / tablet_id, message, disk=disk)

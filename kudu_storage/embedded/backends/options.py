@@ -2,11 +2,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
+from kudu_storage.common.structs import struct
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import (
     InvalidArgument,
@@ -43,7 +44,7 @@ class _NotGiven:
 DEFAULT: Final[Any] = _NotGiven()
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class TabletSettings:
     block_cache_bytes: int = 256 * MIB
     rowset_bytes: int = TARGET_ROWSET_BYTES

@@ -3,9 +3,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Any, ClassVar, Self, TypeVar
 
+from kudu_storage.common.structs import struct
 from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Announce, Connection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
@@ -18,21 +18,21 @@ Arguments = Mapping[str, Any]
 _T = TypeVar("_T")
 
 
-@dataclass(slots=True)
+@struct()
 class Later:
     """An operation's result that waits for the log. The requests that have arrived meanwhile are started first."""
 
     finish: Callable[[], object]
 
 
-@dataclass(slots=True)
+@struct()
 class Aside:
     """An operation's result that may take long, and is computed in a thread of its own."""
 
     finish: Callable[[], object]
 
 
-@dataclass(slots=True)
+@struct()
 class Request:
     """A guest's request.
 

@@ -28,10 +28,11 @@ import contextlib
 import errno
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, InternalError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.blocks.records import TYPE, Extent, FoldedRecords, align_up, compacted
@@ -50,7 +51,7 @@ _STEPS_FREE_MIN: Final = 8      # space is preallocated only on a disk with room
 _CANNOT_PUNCH: Final = frozenset({errno.EOPNOTSUPP, errno.ENOSYS})
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class Container:
     """The state and file operations of one container. Its directory classifies errors as NoSpace or DirectoryFailed."""
 

@@ -18,12 +18,13 @@ import os
 import random
 import struct
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.common import structs
 from kudu_storage.common.linux import F_OFD_SETLK
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
@@ -62,7 +63,7 @@ _FS_BLOCK_BYTES_MAX: Final = 1 << 30
 _LOCK: Final = struct.pack("@hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
 
-@dataclass(slots=True, eq=False)
+@structs.struct(eq=False)
 class DataDirectory:
     """One data directory. `failure` is written once, by the thread that sees it first, and read by all."""
 

@@ -3,9 +3,9 @@ from __future__ import annotations
 
 import os
 from collections import OrderedDict
-from dataclasses import dataclass
 
 from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher
 from kudu_storage.fs.files.server_keys import DirectoryKey
 
@@ -20,7 +20,7 @@ def open_data_file(path: str, key: DirectoryKey | None) -> tuple[int, FileCipher
         raise
 
 
-@dataclass(slots=True)
+@struct()
 class _OpenFile:
     fd: int
     cipher: FileCipher | None

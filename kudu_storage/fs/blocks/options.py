@@ -1,17 +1,16 @@
 """The settings of a block manager. Pure."""
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from kudu_storage.common.limits import (
     BLOCK_BUFFER_BYTES,
     CONTAINER_BYTES_MAX,
     CONTAINER_PREALLOCATE_BYTES,
     CONTAINER_RECORDS_MAX,
 )
+from kudu_storage.common.structs import struct
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class BlockOptions:
     """Settings of the log block manager. The file block manager uses only `idle_files_max`.
 

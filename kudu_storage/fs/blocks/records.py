@@ -14,10 +14,11 @@ import contextlib
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
 from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage.common import structs
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError, Truncated
 from kudu_storage.fs.files.pb_container import PbContainer, record_bytes
@@ -31,7 +32,7 @@ _NOT_ZERO: Final = re.compile(rb"[^\0]")
 _U32X2: Final = struct.Struct("<II")
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class Extent:
     """A block's position in its container's data file."""
 
@@ -44,7 +45,7 @@ class Extent:
         return self.offset + self.length
 
 
-@dataclass(slots=True)
+@structs.struct()
 class FoldedRecords:
     """The result of replaying a container's records. End offsets are not aligned yet."""
 

@@ -5,14 +5,15 @@ real tool does not report corrupt records; it stops at them.
 """
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.blocks.block_ids import block_name
 
 
-@dataclass(slots=True)
+@struct()
 class OrphanedBlock:
     """A block that no tablet references."""
 
@@ -21,7 +22,7 @@ class OrphanedBlock:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class ExtraSpace:
     """A full container that occupies more disk space than its live blocks."""
 
@@ -30,7 +31,7 @@ class ExtraSpace:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class IncompleteContainer:
     """The files of a container that never held a block, or no longer holds any."""
 
@@ -38,7 +39,7 @@ class IncompleteContainer:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class MalformedRecord:
     """A block record that contradicts its file or other records. `record` is the BlockRecordPB."""
 
@@ -47,7 +48,7 @@ class MalformedRecord:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class CorruptContainer:
     """A container with unreadable records. Some of its blocks may be missing, and some deletions lost."""
 
@@ -56,7 +57,7 @@ class CorruptContainer:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class PartialRecord:
     """A torn record at the end of a container's metadata, from `offset` on."""
 
@@ -65,7 +66,7 @@ class PartialRecord:
     repaired: bool = False
 
 
-@dataclass(slots=True)
+@struct()
 class FsReport:
     """Kudu's report of a file system. A list that is None was not checked for."""
 

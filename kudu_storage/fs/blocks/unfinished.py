@@ -18,13 +18,13 @@ import contextlib
 import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.files.replacement import replacing
@@ -34,7 +34,7 @@ FILE_NAME: Final = "kudu-storage.unfinished"
 _REWRITE_BYTES: Final = 1 << 20
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Made:
     """A journaled block: its position, and where its superblock would be."""
 

@@ -2,10 +2,11 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple, Protocol
 
 from kudu_storage._native.base.cipher import unwrap_key, wrap_key
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, WrongType
 
 CLUSTER_KEY_BYTES: Final = 32
@@ -46,7 +47,7 @@ class DefaultProvider:
         return bytes(byte ^ 42 for byte in wrapped.material) if wrapped.version == DEFAULT_VERSION else None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class ClusterKey:
     """Wraps server keys with the user's own key. AES Key Wrap is authenticated, so it recognizes a wrong one."""
 

@@ -17,10 +17,10 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, NotFound
 from kudu_storage.fs.files.presence import is_dir, is_file
 
@@ -43,7 +43,7 @@ _TABLET_ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 _SEGMENT: Final = re.compile(r"wal-([0-9]+)\Z")
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class TabletFiles:
     """The files of one replica. A missing one is None, except that `wal_dir` is always set."""
 

@@ -2,11 +2,12 @@
 from __future__ import annotations
 
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING
 
+from kudu_storage.common.structs import struct
 from kudu_storage.replay.log.generation import Generation, generation_file
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem, SegmentReport, SegmentStatus
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from kudu_storage.wal.archive.history.segments import Continuation, LogPart
 
 
-@dataclass(slots=True)
+@struct()
 class FoundLog:
     """A log that is open for replay. `segments` are replayed in order, and `passed_over` has the reports of the others.
 

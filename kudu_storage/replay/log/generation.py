@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import os
 import struct
-from dataclasses import dataclass
 from itertools import chain
 from typing import Final, NamedTuple, Self
 
+from kudu_storage.common import structs
 from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.wal.number_file import NumberFile
@@ -45,7 +45,7 @@ class Generation(NamedTuple):
         return bool(self.stores) and _FlushedStores.decode(self.stores).are_after(_FlushedStores.of(superblock))
 
 
-@dataclass(frozen=True, slots=True)
+@structs.struct(frozen=True)
 class _FlushedStores:
     mrs_id: int
     dms_ids: dict[int, int]     # by rowset id

@@ -6,11 +6,11 @@ GIL, and pass chunks of about 1 MiB through a short queue, so memory is bounded 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from kudu_storage._native.base.uninterrupted import interruptible
 from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage.common.structs import struct
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.segment_feed import ScannedSegment, SegmentFeed
@@ -23,7 +23,7 @@ Progress = Callable[[int, int, int], None]
 Observe = Callable[[BatchChunk], None]
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class SegmentOps:
     """The outcomes of one segment's operations during replay."""
 

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class HeaderSchema:
     """What one segment's header says."""
 
@@ -27,7 +28,7 @@ class HeaderSchema:
     schema: Schema
 
 
-@dataclass(slots=True)
+@struct()
 class Choice:
     """The schema a replay starts with."""
 

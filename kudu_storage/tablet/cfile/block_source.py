@@ -1,18 +1,19 @@
 """The location of a block's bytes: a range of an open file, as block stores provide it."""
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING
 
 from kudu_storage._native.base.cipher import FileCipher
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage.common.structs import struct
 
 if TYPE_CHECKING:
     from kudu_storage.fs.blocks.manager import ReadableBlock
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class BlockSource:
     """`length_bytes` at `offset` of `fd`. `owner` keeps the descriptor open for as long as a reader lives."""
 

@@ -12,7 +12,6 @@ May block on disk. May not touch: the log, the superblock's file.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.reader import CFileReader
@@ -24,6 +23,7 @@ from kudu_storage._native.rewrites.column_fold import ColumnFold
 from kudu_storage._native.rewrites.rowset_merge import MissedDeltas, RowSetMerge, RowSetSource
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.protos import pb
@@ -185,7 +185,7 @@ def compact_columns(rowset: RowSetFiles, layout: RowLayout, column_ids: Iterable
 
 
 # -- rowsets -----------------------------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class MergeInput:
     """An input rowset of a merge. `memory` is its DeltaMemStore, if it has one, which may still receive changes."""
 

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.rowset_layout import Placed, RowSetFacts, lay_out
 from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
@@ -60,7 +61,7 @@ class CompactionPolicy:
         return max(1, least, rowset.data_bytes // self.unit_bytes)
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Compaction:
     """A chosen merge. `value` is approximately the reduction in average rowset height."""
 
@@ -69,7 +70,7 @@ class Compaction:
     read_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class _Item:
     placed: Placed
     units: int
@@ -77,7 +78,7 @@ class _Item:
     density: float      # value for each unit
 
 
-@dataclass(slots=True)
+@struct()
 class _Best:
     items: tuple[_Item, ...] = ()
     value: float = 0.0

@@ -7,8 +7,10 @@ cost reads nothing.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Literal
+
+from kudu_storage.common.structs import struct
 
 # From so many REDO files on, a rowset needs a minor compaction as urgently as anything can (score 1).
 REDO_FILES_MAX: Final = 1000
@@ -20,7 +22,7 @@ GARBAGE_SHARE_MIN: Final = 0.2
 Kind = Literal["minor", "major"]
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class DeltaFileFacts:
     """The statistics of one delta file, from its footer."""
 
@@ -33,7 +35,7 @@ class DeltaFileFacts:
     update_counts: Mapping[int, int] = field(default_factory=dict)      # by column id
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RowSetDeltas:
     """One rowset's deltas on disk and the columns they change."""
 
@@ -46,7 +48,7 @@ class RowSetDeltas:
     row_count: int | None = None                    # live and deleted
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class DeltaCompaction:
     """A chosen delta compaction. In a minor one, `block_ids` are adjacent REDO files.
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import RowSetDeltas
 from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts
@@ -25,7 +26,7 @@ def delta_store_name(rowset_id: int, dms_id: int) -> str:
     return f"store {rowset_id}/{dms_id}"
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class AnchorFacts:
     """A log anchor and its owner. `since` is when the anchored operation was written, or when the anchor took it."""
 
@@ -39,7 +40,7 @@ class AnchorFacts:
                 "held_seconds": max(0.0, now - self.since)}
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class StoreInMemory:
     """A non-empty MemRowSet or DeltaMemStore. Its `anchor` has the store's name."""
 
@@ -52,7 +53,7 @@ class StoreInMemory:
         return self.anchor.owner
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class LogFacts:
     """A tablet's log. `other_anchors` are those that no flush frees: operations in flight, readers, tablet copies."""
 
@@ -62,7 +63,7 @@ class LogFacts:
     other_anchors: tuple[AnchorFacts, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class TabletFacts:
     """The statistics of one tablet at one moment.
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 
 MIB: Final = 1 << 20
@@ -24,7 +25,7 @@ Kind = Literal["log_gc", "flush_memrowset", "flush_deltas", "minor_delta", "majo
 Reason = Literal["log", "memory", "replay", "disk", "gain"]
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Candidate:
     """An operation that could run now."""
 
@@ -38,7 +39,7 @@ class Candidate:
     low_io: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Decision:
     candidate: Candidate
     reason: Reason
@@ -71,7 +72,7 @@ def flush_gain(memory_bytes: int, age_s: float, policy: MaintenancePolicy) -> fl
     return min(1.0, max(age_s / policy.flush_full_gain_after_s, memory_bytes / policy.flush_bytes))
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class StoreFacts:
     """The statistics of a DeltaMemStore."""
 

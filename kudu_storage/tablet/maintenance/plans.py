@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 from kudu_storage.common.sizes import size_text
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.facts import AnchorFacts, StoreInMemory, TabletFacts
@@ -22,7 +23,7 @@ Bound = Literal["exactly", "at most", "about"]
 _ITEMS_SHOWN: Final = 4         # of a kind, in text
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Item:
     """Something read, written or removed."""
 

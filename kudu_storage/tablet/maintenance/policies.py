@@ -35,6 +35,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
+from kudu_storage.common.structs import struct
 from kudu_storage.tablet.maintenance.compaction_policy import Compaction, CompactionPolicy, pick_rowsets
 from kudu_storage.tablet.maintenance.delta_policy import (
     RowSetDeltas,
@@ -107,7 +108,7 @@ class Action:
                 "column_ids": list(self.column_ids), "reason": self.reason, "text": self.text}
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Option:
     """A possible action, with its scores."""
 
@@ -120,7 +121,7 @@ class Option:
                 "memory_bytes": candidate.memory_bytes, "disk_bytes": candidate.disk_bytes, "gain": candidate.gain}
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Withheld:
     """The parts of one tablet that must not be chosen (P1)."""
 

@@ -7,13 +7,14 @@ rowsets that a lookup must consult. The measure is that of Kudu's tablet/rowset_
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import pairwise
+
+from kudu_storage.common.structs import struct
 
 _TAIL_BYTES = 8     # of the keys' parts that differ, as many as make a number
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RowSetFacts:
     """What the policies need to know about one flushed rowset."""
 
@@ -24,7 +25,7 @@ class RowSetFacts:
     disk_bytes: int         # those, bloom filter and key index
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Placed:
     """A rowset with its position on the scale from 0 to 1."""
 
@@ -37,7 +38,7 @@ class Placed:
         return self.high - self.low
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Layout:
     """All rowsets, and their average height, weighted by data."""
 

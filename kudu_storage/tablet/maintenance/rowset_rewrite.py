@@ -12,11 +12,11 @@ docs/internals/tablet.md explains the order. Does blocking I/O. May not touch: t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from kudu_storage._native.applying.targets import RowStore
 from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage.common.structs import struct
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import WrittenRowSet
@@ -54,7 +54,7 @@ class NewBlocks:
         self._ids = ()
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class _Finished:
     rowset: FlushedRowSet
     dead: tuple[tuple[int, bytes], ...]     # see live_parts

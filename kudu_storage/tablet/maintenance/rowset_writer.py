@@ -13,7 +13,7 @@ Python handles batches, never rows. May block on disk. Not thread-safe. May not 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Protocol
 
 from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
@@ -26,6 +26,7 @@ from kudu_storage._native.rewrites.rowset_sink import StoreSink, append_rows, ke
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.limits import KIB
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction, WritableBlock
 from kudu_storage.protos import pb
@@ -55,7 +56,7 @@ class MissedFeed(Protocol):
         """Append the changes of the next rowset, which has `row_count` rows."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class WrittenDeltas:
     """A delta file that was written to a block. `stats` are those of its footer."""
 
@@ -64,7 +65,7 @@ class WrittenDeltas:
     stats: DeltaStats = field(repr=False, compare=False)
 
 
-@dataclass(slots=True)
+@struct()
 class WrittenRowSet:
     """A rowset that was written to blocks. REDO files may be added to `message`, its RowSetDataPB, until it is
     recorded.

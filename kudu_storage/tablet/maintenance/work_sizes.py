@@ -6,10 +6,10 @@ shrink when many columns share little memory, and only then.
 """
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage.common.limits import BLOCK_BUFFER_BYTES, KIB, MIB
+from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import Schema
 
 # The sizes for a column that sets no block size. Kudu has 256 KiB for both, but a read of one row must fetch and verify
@@ -24,7 +24,7 @@ _INPUT_BYTES_MIN: Final = 2 * MIB
 _NO_LIMIT: Final = 1 << 62
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class WorkSizes:
     """The sizes for one tablet. `input_count_max` is the most rowsets that a merge reads; 0 means no limit."""
 

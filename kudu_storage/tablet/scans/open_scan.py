@@ -5,11 +5,12 @@ H1  The view and snapshot are held until close(), and by each Reading until it e
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.table.predicates import Predicate
@@ -24,7 +25,7 @@ from kudu_storage.tablet.stores.view import View
 DELETED_COLUMN = "is_deleted"
 
 
-@dataclass(slots=True)
+@struct()
 class Wanted:
     """What a scan returns: the rows in [lower, upper) and after `after`, and the columns in `names` (None means all).
 

@@ -13,7 +13,7 @@ Does blocking I/O. May not touch: the log, or files except through rowsets.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache, partial
 from itertools import accumulate, pairwise
 
@@ -25,6 +25,7 @@ from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.memrowset.row_scan import RowScan
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
@@ -49,7 +50,7 @@ _LOOKUP_ROWS = 500
 _SHAPES_MAX = 1024
 
 
-@dataclass(slots=True)
+@struct()
 class StoreScan:
     """The request that a scan makes of each store.
 
@@ -272,7 +273,7 @@ class _Same:
         return isinstance(other, _Same) and other.schema is self.schema
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class _Shape:
     """The columns of a scan: `shown` are returned, the first `kept` of `read` leave the stores, and `keys` order a
     merge.

@@ -3,9 +3,10 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from kudu_storage.common.structs import struct
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.plans import Plan
 from kudu_storage.tablet.maintenance.policies import Action, Withheld
@@ -14,7 +15,7 @@ from kudu_storage.tablet.scheduling.ports import Maintained
 FLUSHES: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "flush_deltas"})
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class RunningAction:
     member: RegisteredTablet
     action: Action
@@ -24,7 +25,7 @@ class RunningAction:
     plan: Plan | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class EndedAction:
     action: Action
     plan: Plan | None
@@ -34,7 +35,7 @@ class EndedAction:
     error: str                      # of a failure
 
 
-@dataclass(slots=True)
+@struct()
 class Failure:
     """The failure of one kind of action on one rowset, or on none. It is withheld for a time, and remembered a little
     longer.
@@ -46,7 +47,7 @@ class Failure:
     failed: bool = True         # False: there was nothing to do
 
 
-@dataclass(slots=True)
+@struct()
 class Total:
     done: int = 0
     nothing: int = 0
@@ -54,7 +55,7 @@ class Total:
     seconds: float = 0.0
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class RegisteredTablet:
     """A registered tablet. It compares by identity, because replicas may share a tablet id."""
 

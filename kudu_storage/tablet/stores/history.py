@@ -23,6 +23,7 @@ from typing import Final, Literal, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.sizes import whole_number
+from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument
 
@@ -49,7 +50,7 @@ class RowSetVersions(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Age:
     """How long replaced versions are kept. `seconds` is None if unknown, and negative for forever."""
 

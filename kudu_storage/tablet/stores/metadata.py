@@ -20,12 +20,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Protocol, Self
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
@@ -41,7 +42,7 @@ from kudu_storage.tablet.stores.superblock_extras import extras_of, store_genera
 
 
 # -- changes, as values ------------------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class RowSetEdit:
     """A change to the files of an existing rowset.
 
@@ -62,7 +63,7 @@ class RowSetEdit:
     live_rows: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class SchemaChange:
     """A new schema, with column ids and a higher `version`. `table_name` and `extra_config` are None if unchanged."""
 
@@ -85,7 +86,7 @@ class SchemaChange:
                    request.new_extra_config if request.HasField("new_extra_config") else None)
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class SuperblockChange:
     """The difference between a superblock and the next.
 

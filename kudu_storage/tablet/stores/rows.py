@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from kudu_storage._native.applying.applier import Applier
 from kudu_storage._native.applying.new_writes import NewWrites
@@ -28,6 +28,7 @@ from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.protos import pb
@@ -55,7 +56,7 @@ def _note_fork() -> None:
 after_fork_in_child(_note_fork)
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Columns:
     """A schema in the forms that batches need: with ids, without, and serialised. `projection` maps it to the current
     layout.

@@ -5,17 +5,18 @@ any snapshot, a key is live in at most one store (docs/internals/tablet.V7).
 """
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from kudu_storage._native.applying.targets import RowStore
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.scans.point_reader import KeyedStores
+from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class MemStore:
     """A MemRowSet, with the id by which COMMITs refer to it."""
 
@@ -28,7 +29,7 @@ class MemStore:
                 "memory_bytes": rows.memory_bytes, "content_bytes": rows.content_bytes}
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@struct(frozen=True, eq=False)
 class FlushedRowSet:
     """A flushed rowset, for readers and for the write path. `flushing_dms_id` is the id of `disk.flushing`."""
 
@@ -41,7 +42,7 @@ class FlushedRowSet:
         return self.disk.id
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class OutputRowSets:
     """Rowsets that are written but not yet in the view. Changes to their rows are duplicated to them (applier.A5)."""
 
@@ -50,7 +51,7 @@ class OutputRowSets:
     inherited: frozenset[int] = frozenset()             # the rowsets that those come from
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class View:
     """The stores of a tablet at one moment.
 

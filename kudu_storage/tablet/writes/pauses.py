@@ -4,17 +4,17 @@ from __future__ import annotations
 import math
 import os
 import time
-from dataclasses import dataclass
 
 from kudu_storage._native.base.step_lock import StepEvent
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.structs import struct
 from kudu_storage.common.time_limits import LONG_WAIT_S, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
 
 _log = get_logger(__name__)
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class Pause:
     """A time in which only its holder appends. The last three fields change under the leader's `_order`."""
 

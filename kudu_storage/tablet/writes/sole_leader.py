@@ -27,7 +27,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.applying.decisions import Decision
@@ -39,6 +39,7 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.threads import sleep
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BadFormat,
     CalledWithin,
@@ -75,7 +76,7 @@ FORMER_SCHEMAS_MAX = 8
 HEAD_START_S = 0.001
 
 
-@dataclass(frozen=True, slots=True)
+@struct(frozen=True)
 class Alteration:
     """A schema change as an operation. `record` durably writes it to the superblock; `new_memory` gives a new MemRowSet
     id.
@@ -86,7 +87,7 @@ class Alteration:
     new_memory_id: Callable[[], int]
 
 
-@dataclass(slots=True, eq=False)
+@struct(eq=False)
 class InFlight:
     """An operation between its append and its COMMIT. `settled` is written last, under `rows.applying`."""
 

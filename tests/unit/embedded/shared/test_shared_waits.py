@@ -173,13 +173,13 @@ def test_a_lookup_is_not_confused_by_the_late_response_to_an_earlier_one(owner, 
         return get(tablet, key, **options)
 
     owner.insert_arrow(pa.table({"id": [2], "name": ["second"]}))
-    get, pauses = Tablet.get, [0, 0.011, 0.02, 0, 0.009] * 10
+    get, pauses = LocalTabletBackend.get, [0, 0.011, 0.02, 0, 0.009] * 10
     monkeypatch.setattr(Tablet, "get", get_slowly)
     assert [guest.get(number % 3) for number in range(60)] == [None, (1, "first"), (2, "second")] * 20
 
 
 def test_an_owner_that_responds_decides_what_a_timeout_covers(owner, guest, monkeypatch):
-    alter = Tablet.alter
+    alter = LocalTabletBackend.alter
     monkeypatch.setattr(Tablet, "alter", lambda *arguments, **options: time.sleep(10) or alter(*arguments, **options))
     add_column(guest, 0.1)
     assert "age" in guest.schema.names
