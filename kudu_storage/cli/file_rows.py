@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kudu_storage.errors import KuduStorageError
     from kudu_storage.row_files.options import ReadOptions
     from kudu_storage.row_files.rows import Progress
-    from kudu_storage.row_files.trial import Destination
+    from kudu_storage.row_files.trial import TrialTarget
     from kudu_storage.schema.schema import Schema
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
@@ -115,7 +115,7 @@ def _flags(option: str, value: object) -> str:
 
 
 def show_reading(path: Path, table: Schema, format: Any, options: ReadOptions, *, quiet: bool,
-                 destination: Destination | None = None) -> bool:
+                 destination: TrialTarget | None = None) -> bool:
     """Print the file's detected format and its unwritable rows, without writing. Returns whether all can be written.
 
     Raises RowFileError, with the command's option names, if the file cannot be opened for the table.

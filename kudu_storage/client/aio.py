@@ -45,14 +45,14 @@ from kudu_storage.errors import TabletClosed, WrongLoop
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, Progress
+from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writes import Operations, Outcomes
+from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
 
 if TYPE_CHECKING:
@@ -251,7 +251,7 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Batch], *, counts: bool = False) -> Batches[_Batch]:
         self._scan = self._new_scan(self.table.client.cluster, counts=counts)
-        return Batches(self._scan, made_of, Progress() if counts else self._new_progress())
+        return Batches(self._scan, made_of, ScanProgress() if counts else self._new_progress())
 
     async def count(self) -> int:
         """Return the number of rows of the scan. No row is transferred."""
@@ -274,7 +274,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         """Write through the client's present connections. Raises TabletClosed, WrongLoop."""
         cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
 
-        async def send(operations: Operations, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
+        async def send(operations: RowRequest, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
             write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s,
                                 is_given_up)
             return outcomes_of(info, operations, await complete(write))
@@ -361,7 +361,7 @@ class Batches(Generic[_Batch]):
     that for the end of the rows. Here the retry gets the next batch.
     """
 
-    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch], progress: Progress) -> None:
+    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch], progress: ScanProgress) -> None:
         self._scan, self._made_of, self._progress = scan, made_of, progress
         self._loop = asyncio.get_running_loop()
         self._is_over = False

@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.cluster.writer import SentWrite, Writer, Written
     from kudu_storage.rpc.connection import Reply
-    from kudu_storage.table.row_writes import Operations
+    from kudu_storage.table.row_writes import RowRequest
 
 
 class DirectWrite:
     """Implements DirectCall."""
 
-    def __init__(self, writer: Writer, table: TableInfo, operations: Operations, timeout_s: float,
+    def __init__(self, writer: Writer, table: TableInfo, operations: RowRequest, timeout_s: float,
                  is_given_up: Callable[[], bool] | None = None) -> None:
         self._is_given_up = is_given_up
         self._writer, self._table, self._timeout_s = writer, table, timeout_s

@@ -17,7 +17,7 @@ from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.trial import Destination
+from kudu_storage.table.trial import TrialTarget
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -27,7 +27,7 @@ _FLAG_TIMEOUT_S_MAX: Final = 5.0
 _CELL_FLAG: Final = "max_cell_size_bytes"
 
 
-async def destination_of(cluster: Cluster, table: TableInfo, op: RowOp, timeout_s: float) -> Destination:
+async def destination_of(cluster: Cluster, table: TableInfo, op: RowOp, timeout_s: float) -> TrialTarget:
     """Fetch the table's current ranges and its servers' cell size limit. Raises ClusterError."""
     tablets = await cluster.locations.map_of(table, Deadline(timeout_s))
 
@@ -36,7 +36,7 @@ async def destination_of(cluster: Cluster, table: TableInfo, op: RowOp, timeout_
         refused = [Refused(position, statuses.NOT_FOUND, UNCOVERED) for position in uncovered[:error_limit]]
         return WriteReport(batch.count - len(uncovered), len(uncovered), tuple(refused_rows(table, batch, refused, op)))
 
-    return Destination(op, await _cell_bytes_max(cluster, tablets, min(timeout_s, _FLAG_TIMEOUT_S_MAX)), check)
+    return TrialTarget(op, await _cell_bytes_max(cluster, tablets, min(timeout_s, _FLAG_TIMEOUT_S_MAX)), check)
 
 
 async def _cell_bytes_max(cluster: Cluster, tablets: TabletMap, timeout_s: float) -> int:

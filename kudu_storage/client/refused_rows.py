@@ -15,7 +15,7 @@ from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import decode_row_operations
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.table.row_writes import Operations, Outcomes
+from kudu_storage.table.row_writes import Outcomes, RowRequest
 
 
 def refused_rows(table: TableInfo, batch: RowBatch, refused: Sequence[Refused], kind: int) -> list[RowError]:
@@ -25,13 +25,13 @@ def refused_rows(table: TableInfo, batch: RowBatch, refused: Sequence[Refused], 
     return [_row_error(table, one, key, kind) for one, key in zip(ordered, keys, strict=True)]
 
 
-def conditions_of(operations: Operations) -> BatchConditions | None:
+def conditions_of(operations: RowRequest) -> BatchConditions | None:
     if operations.conditions or operations.is_atomic:
         return BatchConditions(operations.conditions, operations.is_atomic)
     return None
 
 
-def outcomes_of(table: TableInfo, operations: Operations, written: Written) -> Outcomes:
+def outcomes_of(table: TableInfo, operations: RowRequest, written: Written) -> Outcomes:
     """Return the outcomes by position. That of an atomic batch is its first failure, at position 0."""
     outcomes: Outcomes = {position: values_of(table.client_schema, cells) for position, cells in written.values.items()}
     if not (written.refused or written.lost or operations.is_atomic):

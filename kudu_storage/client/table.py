@@ -21,7 +21,7 @@ from kudu_storage.table.methods import BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writes import Operations, Outcomes, TableBase
+from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
 
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
@@ -74,7 +74,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)
 
-    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
+    def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         call = DirectWrite(self.client.cluster.writer, self.info, operations, required_timeout(timeout, "a write"))
         return outcomes_of(self.info, operations, self.client._run_direct(call))
 

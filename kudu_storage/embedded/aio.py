@@ -26,7 +26,7 @@ from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, Progress
+from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.keyed_columns import KeyedColumns, with_key
 from kudu_storage.table.methods import At
 from kudu_storage.table.missing_columns import Columns
@@ -35,10 +35,10 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writes import Operations, Outcomes, with_its_key
+from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import WriteQueue
-from kudu_storage.tablet.scans.scanner import ScanRequest, ScanSettings
+from kudu_storage.tablet.scans.scanner import ScanBuilder, ScanRequest
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, enclosing_transaction, require_outside_block
 from kudu_storage.wal.retention import RetentionPolicy
 
@@ -52,7 +52,7 @@ _Batch = TypeVar("_Batch")
 _Step = tuple[_Batch | None, ScanPosition | None]
 
 
-class AsyncScanner(ScanSettings, AsyncScanReads):
+class AsyncScanner(ScanBuilder, AsyncScanReads):
     """A scan of an `AsyncTablet`. `async for` yields its rows in batches that any Arrow library can read.
 
     Each loop, and each method that reads rows, is a scan of its own.
@@ -99,7 +99,7 @@ def _steps(tablet: Tablet, request: ScanRequest, made_of: Callable[[ColumnBlock]
 class _Batches(Generic[_Batch]):
     """Fetches each batch in a thread. The scan's files are released with the last reference to its iterator."""
 
-    def __init__(self, batches: Iterator[_Step[_Batch]], threads: Threads, progress: Progress) -> None:
+    def __init__(self, batches: Iterator[_Step[_Batch]], threads: Threads, progress: ScanProgress) -> None:
         self._batches, self._threads, self._progress = batches, threads, progress
         self._next: asyncio.Future[_Step[_Batch]] | None = None     # It is kept after an error or a cancellation.
 
@@ -290,7 +290,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         return await self._threads.get().write(write, seconds(timeout), is_reading=is_reading)
 
 
-def _send(tablet: Tablet, threads: Threads, operations: Operations, timeout_s: float | None,
+def _send(tablet: Tablet, threads: Threads, operations: RowRequest, timeout_s: float | None,
           is_unwanted: Callable[[], bool]) -> Awaitable[Outcomes]:
     return threads.write(lambda: tablet._write_operations(operations, timeout_s), timeout_s, is_unwanted)
 

@@ -10,7 +10,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.query.source import ReadPoint, Source, Target
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
-from kudu_storage.table.trial import Destination
+from kudu_storage.table.trial import TrialTarget
 
 if TYPE_CHECKING:
     from kudu_storage.embedded.ports import PublicTablet
@@ -81,7 +81,7 @@ class TabletCatalog:
     def open_for_writing(self, name: str) -> Target:
         tablet = self._tablet
         return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"),
-                      lambda op: Destination(op, tablet._backend.writer().new_batch().cell_bytes_max))
+                      lambda op: TrialTarget(op, tablet._backend.writer().new_batch().cell_bytes_max))
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
         from kudu_storage.embedded.sql_ddl import run_ddl

@@ -59,7 +59,7 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_writes import Operations, Outcomes, with_its_key
+from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.history import checked_history_seconds
@@ -496,7 +496,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self._backend.writer().new_batch(schema)
 
-    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
+    def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         backend = self._backend
         if not operations.is_atomic:
             return write_operations(backend, backend.writer(), operations, timeout)

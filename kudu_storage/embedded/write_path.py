@@ -24,7 +24,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.operations import Record
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.table.row_writes import Operations, Outcomes, with_its_key
+from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.tablet.writes.leader import AnyLeader
 
 
@@ -33,13 +33,13 @@ def write_record(backend: TabletBackend, kind: RowOp, record: Record, expect: Ma
     """Write one row, beginning with steps 1 to 3. Raises its error if it is rejected."""
     operation = with_its_key(backend.new_operation(kind, record, expect))
     leader = backend.writer()
-    operations = Operations(leader.new_batch(operation.schema))
+    operations = RowRequest(leader.new_batch(operation.schema))
     operations.add(operation)
     if isinstance(outcome := write_operations(backend, leader, operations, timeout).get(0), Exception):
         raise outcome
 
 
-def write_operations(backend: TabletBackend, leader: AnyLeader, operations: Operations, timeout: Duration | None
+def write_operations(backend: TabletBackend, leader: AnyLeader, operations: RowRequest, timeout: Duration | None
                      ) -> Outcomes:
     """Take steps 4 to 7. Raises the errors of a session's flush, but keeps nothing for a retry."""
     batch, schema = operations.batch, operations.members[0].schema

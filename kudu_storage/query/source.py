@@ -22,7 +22,7 @@ from kudu_storage.table.rankings import Ranking
 
 if TYPE_CHECKING:
     from kudu_storage.query.ddl import DdlResult, Listing, Statement
-    from kudu_storage.table.trial import Destination
+    from kudu_storage.table.trial import TrialTarget
 
 # Writes an Arrow stream to a table with the named row operation, and reports the rejected rows.
 Sink: TypeAlias = Callable[[Any, str], WriteReport]
@@ -105,7 +105,7 @@ class Target(NamedTuple):
 
     source: Source
     write: Sink
-    destination: Callable[[RowOp], Destination]
+    destination: Callable[[RowOp], TrialTarget]
 
 
 class WritableCatalog(Catalog, Protocol):

@@ -21,7 +21,7 @@ from kudu_storage.errors import InvalidArgument, ViewOutdated
 from kudu_storage.replay.files_version import FilesVersion
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.stores.history import History
+from kudu_storage.tablet.stores.history import KeptHistory
 
 if TYPE_CHECKING:
     from kudu_storage._native.columns.block import ColumnBlock
@@ -70,13 +70,13 @@ class ReplayedTablet:
 
     def __init__(self, tablet_id: str, rows: MemRowSet, layout: RowLayout, *, at: int | None = None,
                  visible_below: int | None = None, rowsets: Sequence[DiskRowSet] | None = None,
-                 blocks: BlockManager | None = None, history: History | None = None,
+                 blocks: BlockManager | None = None, history: KeptHistory | None = None,
                  version: FilesVersion | None = None) -> None:
         self._version = version
         self.tablet_id = tablet_id
         self._rowsets = rowsets
         self._blocks = blocks
-        self.history = History() if history is None else history
+        self.history = KeptHistory() if history is None else history
         self._rows = rows
         self._layout = layout
         self._at = at

@@ -40,7 +40,7 @@ from kudu_storage.tablet.maintenance.facts import (
 )
 from kudu_storage.tablet.maintenance.plans import Plan, plan_of
 from kudu_storage.tablet.maintenance.policies import Option, Policy, next_action, possible_actions
-from kudu_storage.tablet.maintenance.rowset_layout import Layout, RowSetFacts, lay_out
+from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts, RowSetLayout, lay_out
 from kudu_storage.tablet.scheduling.memory_budget import default_budget_bytes
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, mark_by_age
@@ -79,7 +79,7 @@ class ReplicaInfo:
     superblock: Superblock
     now: float
     rowsets: tuple[RowSetInfo, ...]
-    layout: Layout
+    layout: RowSetLayout
     segments: tuple[SegmentReport, ...]
     uses: Mapping[str, StoreUse]
     facts: TabletFacts

@@ -9,7 +9,7 @@ from typing import Any
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import CorruptionError
 from kudu_storage.replay.log.log_reader import SegmentOps
-from kudu_storage.tablet.stores.history import History
+from kudu_storage.tablet.stores.history import KeptHistory
 from kudu_storage.wal.report import Problem, SegmentReport, error_class
 
 
@@ -36,7 +36,7 @@ class ReplayReport:
     applied_opid: str | None = None             # last operation applied in turn
     applied_timestamp: int = 0                  # the highest hybrid time among those; 0: none
     row_operations: dict[str, int] = field(default_factory=dict)
-    history: History | None = None              # how far back snapshots go; None: rows are those of the log alone
+    history: KeptHistory | None = None              # how far back snapshots go; None: rows are those of the log alone
     memory_bytes: int = 0
     content_bytes: int = 0
     seconds: float = 0.0

@@ -11,7 +11,13 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, NoSuchBlock
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, Age, History, mark_by_age, mark_by_files
+from kudu_storage.tablet.stores.history import (
+    HISTORY_SECONDS_DEFAULT,
+    HistoryAge,
+    KeptHistory,
+    mark_by_age,
+    mark_by_files,
+)
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark
 from kudu_storage.wal.report import Problem
 
@@ -59,19 +65,19 @@ def named_stores(superblock: Superblock | None) -> NamedStores:
                        closed)
 
 
-def age_of_history(superblock: Superblock, given: int | None) -> Age:
+def age_of_history(superblock: Superblock, given: int | None) -> HistoryAge:
     """Return the history age. As on a server, the table's own setting takes precedence over `given`, the server's."""
     message = superblock.message
     if message.extra_config.HasField("history_max_age_sec"):
-        return Age(int(message.extra_config.history_max_age_sec), "table")
+        return HistoryAge(int(message.extra_config.history_max_age_sec), "table")
     # Version 0.1.0 of this package did not write down its default. Servers that count live rows have it.
     if message.supports_live_row_count and not message.HasField("extra_config"):
-        return Age(HISTORY_SECONDS_DEFAULT, "table")
-    return Age() if given is None else Age(given, "given")
+        return HistoryAge(HISTORY_SECONDS_DEFAULT, "table")
+    return HistoryAge() if given is None else HistoryAge(given, "given")
 
 
-def history_of(superblock: Superblock, rowsets: Sequence[DiskRowSet], newest: int, *, age: Age, until_micros: int,
-               highest_rowset_id: int = -1) -> History:
+def history_of(superblock: Superblock, rowsets: Sequence[DiskRowSet], newest: int, *, age: HistoryAge,
+               until_micros: int, highest_rowset_id: int = -1) -> KeptHistory:
     """Return how far back a stopped replica's rows can be read, as proved by its history age or its files.
 
     Args:
@@ -80,11 +86,11 @@ def history_of(superblock: Superblock, rowsets: Sequence[DiskRowSet], newest: in
         highest_rowset_id: The highest rowset id in its log.
     """
     if not is_flushed(superblock):
-        return History(0, age)
+        return KeptHistory(0, age)
     flushed = newest_flushed(rowsets)
     newest = max(newest, flushed)
     mark = mark_by_files(rowsets, newest, highest_rowset_id=highest_rowset_id)
     if age.seconds is not None:
         # The clock may have gone back; it had come to what was flushed.
         mark = min(mark, mark_by_age(age.seconds, max(until_micros, to_micros(flushed))))
-    return History(mark, age).at_least(min(stored_history_mark(superblock.message), newest + 1))
+    return KeptHistory(mark, age).at_least(min(stored_history_mark(superblock.message), newest + 1))

@@ -10,9 +10,9 @@ from kudu_storage.row_files.rows import Progress, RowsFromFile
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.trial import Destination, try_stream
+from kudu_storage.table.trial import TrialTarget, try_stream
 
-__all__ = ["Destination", "Trial", "try_rows"]
+__all__ = ["Trial", "TrialTarget", "try_rows"]
 _REFUSALS_KEPT_MAX: Final = 10
 
 
@@ -36,12 +36,12 @@ class Trial:
 
 
 def try_rows(rows: RowsFromFile, table: Schema, progress: Callable[[Progress], None] = lambda progress: None,
-             destination: Destination | None = None) -> Trial:
+             destination: TrialTarget | None = None) -> Trial:
     """Encode and discard all rows. It stops when more than ReadOptions.errors_max rows are unreadable.
 
     Unless the destination has an operation, it is upsert, or insert if the file lacks an auto-incrementing column.
     """
-    destination = destination or Destination()
+    destination = destination or TrialTarget()
     needs_numbers = any(column.auto_incrementing and rows.schema.find(column.name) is None for column in table)
     op = destination.op or (RowOp.INSERT if needs_numbers else RowOp.UPSERT)
     error: InvalidArgument | None = None

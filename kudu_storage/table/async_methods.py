@@ -43,7 +43,7 @@ class AsyncBatches(Protocol[_Batch]):
     async def aclose(self) -> None: ...
 
 
-class Progress:
+class ScanProgress:
     """How far the caller has read one pass. It stays None in an unordered scan."""
 
     position: ScanPosition | None = None
@@ -53,7 +53,7 @@ class AsyncScanReads:
     """The methods that read a scanner's rows. Each loop, and each of these methods, is a scan of its own."""
 
     _resumed: ScanPosition | None
-    _progress = Progress()      # of the last pass that began
+    _progress = ScanProgress()      # of the last pass that began
 
     @property
     def schema(self) -> Schema:
@@ -62,8 +62,8 @@ class AsyncScanReads:
     def _batches(self, made_of: Callable[[ColumnBlock], _Made]) -> AsyncBatches[_Made]:
         raise NotImplementedError
 
-    def _new_progress(self) -> Progress:
-        self._progress = Progress()
+    def _new_progress(self) -> ScanProgress:
+        self._progress = ScanProgress()
         return self._progress
 
     @property
@@ -81,7 +81,7 @@ class AsyncScanReads:
     @contextlib.contextmanager
     def _position_held(self) -> Iterator[None]:
         """Show the last pass's progress only if the block succeeds, since the caller otherwise gets no rows."""
-        progress, self._progress = self._progress, Progress()
+        progress, self._progress = self._progress, ScanProgress()
         yield
         self._progress = progress
 

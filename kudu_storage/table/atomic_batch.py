@@ -8,7 +8,7 @@ from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import Record
-from kudu_storage.table.row_writes import Operations, TableBase, key_as_record
+from kudu_storage.table.row_writes import RowRequest, TableBase, key_as_record
 
 _Done = TypeVar("_Done")
 BATCH_BYTES: Final = 16 * MIB
@@ -23,9 +23,9 @@ def not_atomic(why: str) -> InvalidArgument:
 class _Batch(Generic[_Done]):
     _BLOCK: str
 
-    def __init__(self, table: TableBase[Any, Any, Any], write: Callable[[Operations], _Done]) -> None:
+    def __init__(self, table: TableBase[Any, Any, Any], write: Callable[[RowRequest], _Done]) -> None:
         self._table, self._write = table, write
-        self._operations: Operations | None = None
+        self._operations: RowRequest | None = None
         self._given_count = 0       # including the operations that were rejected
         self._is_open = self._was_entered = False
 
@@ -51,7 +51,7 @@ class _Batch(Generic[_Done]):
         self._given_count += 1
         operation, operations = self._table._checked_operation(kind, record, expect), self._operations
         if operations is None:
-            operations = self._operations = Operations(self._table._new_batch(operation.schema), is_atomic=True)
+            operations = self._operations = RowRequest(self._table._new_batch(operation.schema), is_atomic=True)
         if operations.batch.size_bytes >= BATCH_BYTES or operations.batch.count >= WRITE_ROWS_MAX:
             raise not_atomic(TOO_LARGE)
         if operations.members and operations.members[0].schema != operation.schema:

@@ -22,7 +22,7 @@ from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row, ScanResult, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Operations, Outcomes, TableBase
+from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Outcomes, RowRequest, TableBase
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]
@@ -39,9 +39,9 @@ class _Readable(ConfigurableScanner, Protocol):
     def __arrow_c_stream__(self, requested_schema: object = None) -> object: ...
 
 
-class _KeyScan(Protocol):
+class _KeyBlocks(Protocol):
     def blocks(self) -> Iterable[ColumnBlock]: ...
-    def __enter__(self) -> _KeyScan: ...
+    def __enter__(self) -> _KeyBlocks: ...
     def __exit__(self, *exception: Any) -> None: ...
 
 
@@ -116,25 +116,25 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         return self.scanner().__arrow_c_stream__(requested_schema)
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def _write_operations(self, operations: Operations, timeout: Duration | None) -> Outcomes:
+    def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         """Write one request. The outcome of an atomic one is the error of its first failure, at position 0."""
         raise NotImplementedError
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         raise NotImplementedError
 
-    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> _KeyScan:
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> _KeyBlocks:
         raise NotImplementedError
 
     def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         raise NotImplementedError
 
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
-        operations = Operations(self._new_batch(operation.schema))
+        operations = RowRequest(self._new_batch(operation.schema))
         operations.add(operation)
         return self._write_alone(operations, timeout)
 
-    def _write_alone(self, operations: Operations, timeout: Duration | None) -> Any:
+    def _write_alone(self, operations: RowRequest, timeout: Duration | None) -> Any:
         if isinstance(outcome := self._write_operations(operations, timeout).get(0), Exception):
             raise outcome
         return outcome

@@ -234,7 +234,7 @@ class Column:
 
 # -- what predicates say about keys ------------------------------------------------------------------------------------
 @struct(frozen=True)
-class KeyRange:
+class KeyBounds:
     """Only encoded keys in [lower, upper) can match; None leaves a bound open. `rest` has the remaining predicates."""
 
     lower: bytes | None
@@ -247,7 +247,7 @@ class KeyRange:
                 self.upper if upper is None else upper if self.upper is None else min(upper, self.upper))
 
 
-def key_range(schema: Schema, predicates: Sequence[Predicate]) -> KeyRange:
+def key_range(schema: Schema, predicates: Sequence[Predicate]) -> KeyBounds:
     """Turn equalities on a key prefix, and a range on the next key column, into a key range that replaces those
     predicates.
     """
@@ -261,11 +261,11 @@ def key_range(schema: Schema, predicates: Sequence[Predicate]) -> KeyRange:
             return _range_of(prefix, column, mine, rest, is_last=i == last)
         prefix += encode_key_cell(column, equal.cells[0], is_last=i == last)
         rest = [p for p in rest if p is not equal]
-    return KeyRange(prefix, prefix + b"\0", tuple(rest)) if last >= 0 else KeyRange(None, None, tuple(rest))
+    return KeyBounds(prefix, prefix + b"\0", tuple(rest)) if last >= 0 else KeyBounds(None, None, tuple(rest))
 
 
 def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], rest: Sequence[Predicate], *,
-              is_last: bool) -> KeyRange:
+              is_last: bool) -> KeyBounds:
     lowers = [prefix] if prefix else []
     uppers = [prefix_end(prefix)]
     said = set()
@@ -291,7 +291,7 @@ def _range_of(prefix: bytes, column: ColumnSchema, mine: Sequence[Predicate], re
             continue
         said.add(id(predicate))
     ends = [upper for upper in uppers if upper is not None]
-    return KeyRange(max(lowers, default=None), min(ends, default=None), tuple(p for p in rest if id(p) not in said))
+    return KeyBounds(max(lowers, default=None), min(ends, default=None), tuple(p for p in rest if id(p) not in said))
 
 
 def only_key(schema: Schema, lower: bytes | None, upper: bytes | None) -> bytes | None:

@@ -9,7 +9,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
 from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.row_writes import Operations, Outcomes, TableBase, key_as_record
+from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase, key_as_record
 
 # A tablet keeps only the first 100,000 errors of a request, and each row needs its outcome.
 _REQUEST_ROWS_MAX: Final = 10_000
@@ -28,7 +28,7 @@ class RowList:
         self._table, self._kind = table, kind
         # An iterator may yield one dict again and again, so it is not read ahead.
         self.records = records if isinstance(records, Iterator) else list(records)
-        self.requests: list[Operations] = []
+        self.requests: list[RowRequest] = []
         self._encoded_count = self.written_count = 0
         self._errors: list[RowError] = []
 
@@ -40,7 +40,7 @@ class RowList:
             last = self.requests[-1] if self.requests else None
             if last is None or last.members[0].schema is not operation.schema \
                     or len(last.members) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
-                self.requests.append(last := Operations(self._table._new_batch(operation.schema)))
+                self.requests.append(last := RowRequest(self._table._new_batch(operation.schema)))
             last.add(operation)
         except Exception as error:
             error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
@@ -59,7 +59,7 @@ class RowList:
         if self._errors:
             raise RowErrors(self._errors, len(self._errors))
 
-    def count(self, request: Operations, outcomes: Outcomes) -> None:
+    def count(self, request: RowRequest, outcomes: Outcomes) -> None:
         """Record a request's outcomes. Raises the error of a row whose outcome is unknown."""
         self.written_count += len(request.members) - len(outcomes)
         for _, outcome in sorted(outcomes.items()):

@@ -21,7 +21,7 @@ _Sums = TypeVar("_Sums")
 Outcomes = dict[int, KuduStorageError | dict[str, Any]]
 
 
-class Operations:
+class RowRequest:
     """The operations of one write request, which were created with one schema."""
 
     __slots__ = ("batch", "conditions", "is_atomic", "members")

@@ -18,7 +18,7 @@ _BATCH_BYTES: Final = MIB
 
 
 @dataclass(frozen=True, slots=True)
-class Destination:
+class TrialTarget:
     """How the rows would be written.
 
     Attributes:
@@ -31,7 +31,7 @@ class Destination:
     check: Callable[[RowBatch, int], WriteReport] = lambda batch, error_limit: WriteReport(batch.count)
 
 
-def try_stream(data: Any, table: Schema, op: RowOp, destination: Destination,
+def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
                error_limit: int) -> Iterator[WriteReport]:
     """Encode and discard all rows, and yield the report so far after each batch.
 

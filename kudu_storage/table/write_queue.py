@@ -34,7 +34,7 @@ from kudu_storage.errors import KuduStorageError
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
-from kudu_storage.table.row_writes import Operations, Outcomes
+from kudu_storage.table.row_writes import Outcomes, RowRequest
 
 _T = TypeVar("_T")
 Work = Callable[[], Coroutine[Any, Any, _T]]
@@ -48,7 +48,7 @@ _is_done: Final = asyncio.Future.done
 
 
 class _Request(NamedTuple):
-    operations: Operations
+    operations: RowRequest
     futures: list[asyncio.Future[Any]]      # one for each operation, or one for an atomic batch
     marks: list[tuple[int, int, int]]       # of the batch, after the operations of each future
     timeout_s: float | None
@@ -138,7 +138,7 @@ class WriteQueue:
     """
 
     def __init__(self, new_batch: Callable[[Schema], RowBatch],
-                 send: Callable[[Operations, float | None, Callable[[], bool]], Awaitable[Outcomes]],
+                 send: Callable[[RowRequest, float | None, Callable[[], bool]], Awaitable[Outcomes]],
                  timed_out: Callable[[float], Exception]) -> None:
         self._new_batch, self._send, self.timed_out = new_batch, send, timed_out
         self.loop = asyncio.get_running_loop()
@@ -156,18 +156,18 @@ class WriteQueue:
         if (request := self._open) is not None and _takes(request, operation, timeout_s):
             request.operations.add(operation)
             return self._new_future(request)
-        operations = Operations(self._new_batch(operation.schema))
+        operations = RowRequest(self._new_batch(operation.schema))
         operations.add(operation)
         return self.write_alone(operations, timeout_s)
 
-    def write_alone(self, operations: Operations, timeout_s: float | None) -> asyncio.Future[Any]:
+    def write_alone(self, operations: RowRequest, timeout_s: float | None) -> asyncio.Future[Any]:
         """Queue a request that has one outcome: that of a single operation, or of an atomic batch."""
         self._waiting.append(request := _Request(operations, [], [], timeout_s))
         self._start_sender()
         self._open = None if operations.is_atomic else request
         return self._new_future(request)
 
-    async def send(self, operations: Operations, timeout_s: float | None) -> Outcomes:
+    async def send(self, operations: RowRequest, timeout_s: float | None) -> Outcomes:
         """Write one request within a turn."""
         async def send() -> Outcomes:
             return await self._send(operations, timeout_s, turn.ended.done)
@@ -327,7 +327,7 @@ def _still_wanted(request: _Request) -> _Request:
         (_, row_first, first), (_, row_end, end) = marks[position:position + 2]
         kept_rows += rows[row_first:row_end]
         kept_indirect[first:end] = indirect[first:end]
-    kept = Operations(request.operations.batch.restored(len(positions), bytes(kept_rows), bytes(kept_indirect)))
+    kept = RowRequest(request.operations.batch.restored(len(positions), bytes(kept_rows), bytes(kept_indirect)))
     kept.members = [request.operations.members[position] for position in positions]
     conditions = request.operations.conditions
     kept.conditions = {new: conditions[old] for new, old in enumerate(positions) if old in conditions}

@@ -69,12 +69,20 @@ from kudu_storage.tablet.maintenance.policies import (
 )
 from kudu_storage.tablet.maintenance.scan_bursts import ScanBursts
 from kudu_storage.tablet.scheduling.memory_budget import MemoryBudget, default_budget_bytes
-from kudu_storage.tablet.scheduling.ports import Clock, Maintained, SystemClock
+from kudu_storage.tablet.scheduling.ports import Maintained, SchedulerClock, SystemClock
 from kudu_storage.tablet.scheduling.records import FLUSHES, EndedAction, Failure, RegisteredTablet, RunningAction, Total
 from kudu_storage.tablet.scheduling.stats import ended_json, failures_json, memory_json, running_json, totals_json
 
-__all__ = ["Clock", "Maintained", "Scheduler", "SystemClock", "default_budget_bytes", "machine_bytes",
-           "process_scheduler", "wait_for_dropped"]
+__all__ = [
+    "Maintained",
+    "Scheduler",
+    "SchedulerClock",
+    "SystemClock",
+    "default_budget_bytes",
+    "machine_bytes",
+    "process_scheduler",
+    "wait_for_dropped",
+]
 
 INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_interval_ms
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
@@ -109,7 +117,7 @@ class Scheduler:
 
     def __init__(self, policy: Policy | None = None, *, memory_budget_bytes: int | None = None,
                  used_bytes: Callable[[], int] | None = None, thread_count: int = 1, interval_s: float = INTERVAL_S,
-                 clock: Clock | None = None, dice: Callable[[], float] = random.random) -> None:
+                 clock: SchedulerClock | None = None, dice: Callable[[], float] = random.random) -> None:
         if thread_count < 1 or not interval_s > 0:
             raise InvalidArgument("the maintenance manager needs at least one thread and a polling interval "
                                   "greater than 0")

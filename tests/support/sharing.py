@@ -6,7 +6,7 @@ import threading
 
 import kudu_storage.client as kudu
 from kudu_storage.embedded.shared._wire import take_messages
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.guest_server import GuestServer
 from kudu_storage.embedded.shared.messages import ERROR, RESULT
 
@@ -43,7 +43,7 @@ class Watched:
 @contextlib.contextmanager
 def responses_lost(monkeypatch):
     """The next response is lost, with all later ones on its connection. Yields an event that is set by then."""
-    send, was_lost = Connection.send, threading.Event()
+    send, was_lost = UnixConnection.send, threading.Event()
 
     def send_or_lose(connection, data):
         kind, request_id, _ = take_messages(bytearray(data))[0] if data else (0, 0, 0)
@@ -55,7 +55,7 @@ def responses_lost(monkeypatch):
 
     muted = set()
     with monkeypatch.context() as patch:
-        patch.setattr(Connection, "send", send_or_lose)
+        patch.setattr(UnixConnection, "send", send_or_lose)
         yield was_lost
 
 

@@ -20,7 +20,7 @@ from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.refusals import busy
 from kudu_servers.tserver.scans.scanners import Scanners, ServerScanner
 from kudu_storage.common.limits import MIB
-from kudu_storage.tablet.scans.served_scan import Batch
+from kudu_storage.tablet.scans.served_scan import ScanBatch
 
 _FIRST_ATTEMPT_S: Final = 0.05
 _LAST_ATTEMPT_S: Final = 5.0
@@ -85,6 +85,6 @@ class ScanAdmission:
             scanner.ahead = reading
         return not batch.has_more
 
-    def _first_batch(self, batch_bytes: int, budget_s: float) -> Batch:
+    def _first_batch(self, batch_bytes: int, budget_s: float) -> ScanBatch:
         """Runs in a worker (A4)."""
         return self._new.open(self._at).next(batch_bytes, self._options.scanner_batch_size_rows, budget_s)

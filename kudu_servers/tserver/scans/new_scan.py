@@ -19,7 +19,15 @@ from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-from kudu_storage.tablet.scans.served_scan import Batch, Form, ReadPoint, Selection, ServedScan, only_batch, short_plan
+from kudu_storage.tablet.scans.served_scan import (
+    Form,
+    RowFilter,
+    ScanBatch,
+    ScanPoint,
+    ServedScan,
+    only_batch,
+    short_plan,
+)
 from kudu_storage.tablet.scans.tablet_scan import max_height
 
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = 1, 2, 3       # kudu.ReadMode
@@ -49,7 +57,7 @@ class NewScan:
         view = tablet.rows.view
         self._layout = view.layout
         self._selection = (selection_of(message, view, ordered=self._ordered) if key is None
-                           else Selection((), key, key + b"\0", None, [key]))
+                           else RowFilter((), key, key + b"\0", None, [key]))
         self._form: Form = "checksum" if is_checksum else _form_of(message.row_format_flags)
         self._since: int | None = message.snap_start_timestamp if message.HasField("snap_start_timestamp") else None
 
@@ -128,7 +136,7 @@ class NewScan:
         projection = self._columns.projection(point.view.layout, ordered=self._ordered, is_diff=self._since is not None)
         return ServedScan(point, projection, selection, self._form, cache_blocks=self._message.cache_blocks)
 
-    def at_once(self, at: int | None, size_bytes: int) -> Batch | None:
+    def at_once(self, at: int | None, size_bytes: int) -> ScanBatch | None:
         """Return the complete result of a short scan, or None if it needs a worker. Also raises READ_ERRORS."""
         point = self._read_point(at)
         if self._since is not None or point.view.layout is not self._layout:
@@ -137,9 +145,9 @@ class NewScan:
         return only_batch(point, projection, self._selection, self._form, size_bytes,
                           reads_resident=self._message.cache_blocks)
 
-    def _read_point(self, at: int | None) -> ReadPoint:
+    def _read_point(self, at: int | None) -> ScanPoint:
         try:
-            return ReadPoint.of(self.tablet.rows, at, self._since)
+            return ScanPoint.of(self.tablet.rows, at, self._since)
         except InvalidArgument as error:
             raise invalid(TabletError.INVALID_SNAPSHOT, f"the snapshot {_ANCIENT}: {error.detail}") from None
 

@@ -15,7 +15,7 @@ from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX, KIB
 from kudu_storage.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
-from kudu_storage.tablet.scans.served_scan import DELETED, Projection
+from kudu_storage.tablet.scans.served_scan import DELETED, ScanColumns
 
 IS_DELETED: Final = 18      # kudu.DataType of the virtual column
 _BOOL: Final = types.BY_NAME["BOOL"]
@@ -37,7 +37,7 @@ class AskedColumns:
         self.string_count = sum(kind.is_binary for kind in kinds)
         self.fixed_bytes = sum(kind.width_bytes for kind in kinds)      # of a row
 
-    def projection(self, layout: Any, *, ordered: bool, is_diff: bool) -> Projection:
+    def projection(self, layout: Any, *, ordered: bool, is_diff: bool) -> ScanColumns:
         """Match the columns with the layout of the tablet's view. Raises TabletRefusal: MISMATCHED_SCHEMA."""
         return (_remembered_projection if self._is_small else _projection)(self, layout, ordered, is_diff)
 
@@ -105,7 +105,7 @@ def matching_column(schema: Schema, asked: pb.ColumnSchemaPB) -> ColumnSchema:
     return column
 
 
-def _projection(asked: AskedColumns, layout: Any, ordered: bool, is_diff: bool) -> Projection:
+def _projection(asked: AskedColumns, layout: Any, ordered: bool, is_diff: bool) -> ScanColumns:
     schema: Schema = layout.schema
     shown: list[str] = []
     constants: list[ColumnSchema] = []
@@ -127,7 +127,7 @@ def _projection(asked: AskedColumns, layout: Any, ordered: bool, is_diff: bool) 
     keys = schema.primary_keys() if ordered else []
     names = tuple(name for name in dict.fromkeys([*shown, *keys]) if name != DELETED)
     places = {name: place for place, name in enumerate([*names, DELETED])}
-    return Projection(Schema((*schema, *constants)) if constants else schema, names,
+    return ScanColumns(Schema((*schema, *constants)) if constants else schema, names,
                       [places[name] for name in shown], [places[name] for name in keys])
 
 

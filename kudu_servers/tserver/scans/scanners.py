@@ -33,7 +33,7 @@ from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.rpc import CallRefused, RpcCode
 from kudu_storage.rpc.services import Peer
-from kudu_storage.tablet.scans.served_scan import Batch, ServedScan
+from kudu_storage.tablet.scans.served_scan import ScanBatch, ServedScan
 
 FINISHED_SCANS_MAX: Final = 100
 RECONNECT_S: Final = 2.0        # that a client has to come back (S5)
@@ -74,7 +74,7 @@ class ServerScanner:
     column_count: int = 0                           # of its projection
     row_count: int = 0                              # returned or checksummed so far
     scan: ServedScan | None = None
-    ahead: asyncio.Future[Batch] | None = None      # the next batch, begun before the client asked for it
+    ahead: asyncio.Future[ScanBatch] | None = None      # the next batch, begun before the client asked for it
     call_seq_id: int = 0                            # of the next call
     idle_since: float | None = None                 # by the loop's clock; None: a call is being served
     charged_bytes: int = 0

@@ -21,7 +21,7 @@ from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind, only_key
 from kudu_storage.table.rankings import RANKINGS_MAX, Ranking, SortColumn, are_servable
-from kudu_storage.tablet.scans.served_scan import Selection, sorted_keys
+from kudu_storage.tablet.scans.served_scan import RowFilter, sorted_keys
 from kudu_storage.tablet.stores.view import View
 
 # Clients merge the predicates of a column, so they send a few hundred at most. Each bloom filter counts as one.
@@ -41,7 +41,7 @@ _BLOOM_FIELDS: Final = ("log_space_bytes", "bloom_data", "hash_algorithm", "alwa
 _BLOOM_LOG_BYTES_MIN: Final = 6
 
 
-def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> Selection:
+def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> RowFilter:
     """Return the rows that the scan selects. Raises TabletRefusal."""
     schema = view.schema
     predicates: list[Predicate] = []
@@ -70,7 +70,7 @@ def selection_of(scan: pb.NewScanRequestPB, view: View, *, ordered: bool) -> Sel
     if keys is not None:
         keys = keys[bisect_left(keys, lower or b""):None if upper is None else bisect_left(keys, upper)]
     rankings = _rankings(scan, order) if order.rankings and not ordered and limit is None else ()
-    return Selection(predicates, lower, upper, limit, keys, order.descending, rankings)
+    return RowFilter(predicates, lower, upper, limit, keys, order.descending, rankings)
 
 
 def _rankings(scan: pb.NewScanRequestPB, order: pb.ScanOrderPB) -> tuple[Ranking, ...]:

@@ -36,7 +36,7 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
-from kudu_storage.tablet.scans.served_scan import Batch, ShortScans
+from kudu_storage.tablet.scans.served_scan import ScanBatch, ShortScans
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar
 
 # A larger request is checked by a worker: its lists may have a million values.
@@ -206,7 +206,7 @@ class ScanService:
         waited_s, now_ns = self._loop.time() - call.received, time.monotonic_ns()
         return _Arrival(now_ns - int(waited_s * 1e9), now_ns)
 
-    def _fill_response(self, batch: Batch, arrival: _Arrival, response: pb.ScanResponsePB) -> Sequence[Sidecar]:
+    def _fill_response(self, batch: ScanBatch, arrival: _Arrival, response: pb.ScanResponsePB) -> Sequence[Sidecar]:
         _describe(batch, arrival, response)
         response.propagated_timestamp = self._clock.timestamp()
         if batch.last_key:
@@ -259,7 +259,7 @@ class ScanService:
 
     async def _begin(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, asked: pb.NewScanRequestPB,
                      response: pb.ScanResponsePB | pb.ChecksumResponsePB, *, is_checksum: bool,
-                     new: NewScan | None = None) -> Batch:
+                     new: NewScan | None = None) -> ScanBatch:
         if self.quiescing:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.SERVICE_UNAVAILABLE,
                                 "Tablet server is quiescing")
@@ -334,7 +334,7 @@ class ScanService:
 
     # -- batches -------------------------------------------------------------------------------------------------------
     async def _continue(self, call: Request, request: pb.ScanRequestPB | pb.ChecksumRequestPB, scanner_id: bytes, *,
-                        is_checksum: bool) -> Batch:
+                        is_checksum: bool) -> ScanBatch:
         size_bytes = self._batch_bytes(_asked_bytes(request))
         only_closes = request.close_scanner and not size_bytes
         scanner = self._scanners.find(scanner_id, call.peer)
@@ -350,11 +350,11 @@ class ScanService:
                     self._scanners.end(scanner)
                     raise
         if only_closes:
-            return Batch()
+            return ScanBatch()
         raise expired(scanner_id)
 
     async def _next_batch(self, scanner: ServerScanner, request: pb.ScanRequestPB | pb.ChecksumRequestPB,
-                          size_bytes: int) -> Batch:
+                          size_bytes: int) -> ScanBatch:
         if request.call_seq_id != scanner.call_seq_id:
             raise invalid(TabletError.INVALID_SCAN_CALL_SEQ_ID,
                           f"Invalid call sequence ID {request.call_seq_id}: the next one was {scanner.call_seq_id}")
@@ -376,7 +376,7 @@ class ScanService:
         self._end_call(scanner, batch, size_bytes)
         return batch
 
-    def _end_call(self, scanner: ServerScanner, batch: Batch, size_bytes: int) -> None:
+    def _end_call(self, scanner: ServerScanner, batch: ScanBatch, size_bytes: int) -> None:
         if scanner.scan is None or not batch.has_more:
             scanner.scan = None         # after its last batch it holds no stores
             self._scanners.end(scanner, Outcome.COMPLETE)
@@ -390,7 +390,7 @@ class ScanService:
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
             scanner.ahead.add_done_callback(lambda _: self._scanners.measure(scanner))
 
-    def _reading(self, scanner: ServerScanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], Batch]:
+    def _reading(self, scanner: ServerScanner, size_bytes: int, rows_min: int | None = None) -> Callable[[], ScanBatch]:
         scanner.require_alive()
         assert scanner.scan is not None
         rows_min = self._options.scanner_batch_size_rows if rows_min is None else rows_min
@@ -438,7 +438,7 @@ def _is_first_of(request: Message, first: str, second: str) -> bool:
     return has_first
 
 
-def _short_batch(scanner: ServerScanner, size_bytes: int) -> Batch | None:
+def _short_batch(scanner: ServerScanner, size_bytes: int) -> ScanBatch | None:
     """Serve a short scan in the event loop (C2) after it has waited for its snapshot. A worker reports any error."""
     if scanner.has_waited and scanner.scan is not None:
         with suppress(*READ_ERRORS):
@@ -446,7 +446,7 @@ def _short_batch(scanner: ServerScanner, size_bytes: int) -> Batch | None:
     return None
 
 
-def _count(counts: ScanCounts, batch: Batch, column_count: int) -> int:
+def _count(counts: ScanCounts, batch: ScanBatch, column_count: int) -> int:
     """Add a batch to its tablet's counts, and return the number of rows that it has or has checksummed."""
     rows = batch.rows
     row_count, returned_bytes = (batch.row_count, 0) if rows is None else (rows.row_count, rows.size_bytes)
@@ -454,7 +454,7 @@ def _count(counts: ScanCounts, batch: Batch, column_count: int) -> int:
     return row_count
 
 
-def _describe(batch: Batch, arrival: _Arrival, response: pb.ScanResponsePB | pb.ChecksumResponsePB) -> None:
+def _describe(batch: ScanBatch, arrival: _Arrival, response: pb.ScanResponsePB | pb.ChecksumResponsePB) -> None:
     """Fill the fields that Scan and Checksum responses share: has_more_results and the resource metrics."""
     response.has_more_results = batch.has_more
     metrics = response.resource_metrics

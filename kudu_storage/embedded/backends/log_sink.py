@@ -20,7 +20,7 @@ from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, Lo
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.stores.ports import Token
+from kudu_storage.tablet.stores.ports import LogToken
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
 
@@ -43,7 +43,7 @@ class WalSink:
         self._read_times = ReadTimes(log.path, disk)
         self._anchors: dict[str, Anchor] = {}
         # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
-        self._commits: deque[tuple[Token | None, bytes]] = deque()
+        self._commits: deque[tuple[LogToken | None, bytes]] = deque()
         self._commits_lock = StepLock("appending a COMMIT to the log")
 
     def lead(self) -> int:
@@ -59,7 +59,7 @@ class WalSink:
     def next_index(self) -> int:
         return self.log.writer.next_index
 
-    def replicate(self, message: bytes) -> Token | None:
+    def replicate(self, message: bytes) -> LogToken | None:
         before = self.log.last
         try:
             return self.log.append_replicate(message)
@@ -69,7 +69,7 @@ class WalSink:
             return None             # a failure for want of space took indexes back meanwhile
 
     def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
-                        timestamp: int, after: Any = None) -> Token | None:
+                        timestamp: int, after: Any = None) -> LogToken | None:
         """Like replicate(), for a write request that is encoded in the log's memory. `schema` is the client's,
         serialised.
         """
@@ -97,7 +97,7 @@ class WalSink:
     def set_schema(self, schema: Schema, version: int) -> None:
         self.log.set_schema(schema, version)
 
-    def _append(self, message: bytes) -> Token | None:
+    def _append(self, message: bytes) -> LogToken | None:
         try:
             try:
                 return self.log.append_commit(message)
@@ -160,14 +160,14 @@ class WalSink:
                     self._lock.close()
 
 
-def _is_done(token: Token) -> bool:
+def _is_done(token: LogToken) -> bool:
     try:
         return token.done
     except (NoSpace, LogPoisoned):
         return False            # waiting for it says so
 
 
-def _is_lost(token: Token | None) -> bool:
+def _is_lost(token: LogToken | None) -> bool:
     """Whether the append failed for lack of space, and will never be written."""
     if token is None:
         return True

@@ -22,12 +22,12 @@ from kudu_storage.embedded.backends.options import (
     scrub_options,
 )
 from kudu_storage.embedded.expiry.ttl import Ttl
-from kudu_storage.embedded.shared.guest_rows import Description, GuestRows
+from kudu_storage.embedded.shared.guest_rows import GuestRows, TabletDescription
 from kudu_storage.embedded.shared.guest_scans import GuestChangeStream, GuestOpener, OwnerChangeStream
 from kudu_storage.embedded.shared.guest_transaction import GuestStaging
 from kudu_storage.embedded.shared.guest_writes import GuestLeader
-from kudu_storage.embedded.shared.link import Link
-from kudu_storage.embedded.shared.membership import Membership
+from kudu_storage.embedded.shared.link import OwnerLink
+from kudu_storage.embedded.shared.membership import ProcessLink
 from kudu_storage.embedded.shared.service import Arguments
 from kudu_storage.embedded.shared.tablet_log import TabletLog
 from kudu_storage.embedded.shared.tablet_service import METHODS, TabletService
@@ -79,7 +79,8 @@ class SharedTabletBackend(WritableTabletBackend):
                  cell_bytes_max: int, timeout_s: float | None) -> None:
         self.roots = roots
         self.path = str(roots.wal_root)
-        self._membership = membership = Membership(Link(directory, TabletService, arguments, TabletClosed), timeout_s)
+        link = OwnerLink(directory, TabletService, arguments, TabletClosed)
+        self._membership = membership = ProcessLink(link, timeout_s)
         self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
         self._log_options = log_options
         service = membership.local
@@ -89,7 +90,7 @@ class SharedTabletBackend(WritableTabletBackend):
         except BaseException:
             self._finalizer()
             raise
-        self._known = GuestRows(membership.link, Description(*found), cell_bytes_max)
+        self._known = GuestRows(membership.link, TabletDescription(*found), cell_bytes_max)
         self.tablet_id = self._known.tablet_id
 
     def arguments_to_pickle(self) -> tuple[Any, ...]:
@@ -140,7 +141,7 @@ class SharedTabletBackend(WritableTabletBackend):
         self._finalizer.detach()
         abort_transactions(self)
         if (service := self._membership.local) is not None:
-            self._guest.description = Description(*service.describe())
+            self._guest.description = TabletDescription(*service.describe())
         sessions = ClosingSessions(self._guest, left_by)
         try:
             try:
@@ -165,7 +166,7 @@ class SharedTabletBackend(WritableTabletBackend):
         name: str | None = self._call("_version_column")
         return name
 
-    def _describe(self) -> Description:
+    def _describe(self) -> TabletDescription:
         return self._guest.description if self.closed else self._guest.describe()
 
     @property
@@ -337,6 +338,6 @@ def _hybrid_time(at: At) -> int | None:
     return None if at is None else hybrid_time_of(at)
 
 
-def _close_quietly(membership: Membership[TabletService]) -> None:
+def _close_quietly(membership: ProcessLink[TabletService]) -> None:
     with contextlib.suppress(KuduStorageError):
         membership.link.close("the end of the tablet's use")

@@ -6,20 +6,20 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from kudu_storage._native.base.step_lock import Gate
-from kudu_storage.embedded.shared.waits import Peer, Watch
+from kudu_storage.embedded.shared.waits import AwaitedPeer, WaitWatch
 
 
-class Sender(Peer, Protocol):
+class Sender(AwaitedPeer, Protocol):
     """What a call needs of its link."""
 
-    def receive_for(self, call: Call, timeout_s: float | None) -> None: ...
+    def receive_for(self, call: GuestCall, timeout_s: float | None) -> None: ...
 
     def hurry(self) -> None: ...
 
-    def withdraw(self, call: Call) -> None: ...
+    def withdraw(self, call: GuestCall) -> None: ...
 
 
-class Call:
+class GuestCall:
     """It has no lock that a fork or a signal could leave held: a waiter registers first, and then looks at `is_done`.
 
     Attributes:
@@ -70,7 +70,7 @@ class Call:
         self._link.receive_for(self, timeout)
         if self.is_done:
             return
-        gate, watch = Gate(), Watch(self._link, self.name, timeout)
+        gate, watch = Gate(), WaitWatch(self._link, self.name, timeout)
         self._wakers.append(gate.release)
         try:
             while not self.is_done and not gate.wait(watch.slice_s()):
@@ -99,7 +99,7 @@ class Call:
             with contextlib.suppress(RuntimeError):     # The loop is closed.
                 loop.call_soon_threadsafe(resume)
 
-        loop, watch = asyncio.get_running_loop(), Watch(self._link, self.name, None)
+        loop, watch = asyncio.get_running_loop(), WaitWatch(self._link, self.name, None)
         woken: asyncio.Future[None] = loop.create_future()
         self._wakers.append(wake)
         try:

@@ -24,7 +24,7 @@ _CREDENTIALS: Final = struct.Struct("=iII")
 _T = TypeVar("_T")
 
 
-class Connection:
+class UnixConnection:
     """A failure to send ends the connection, which its receiver notices. Only the receiver may call close()."""
 
     def __init__(self, sock: Socket) -> None:

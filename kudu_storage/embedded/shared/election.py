@@ -9,10 +9,10 @@ from kudu_storage.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
-from kudu_storage.embedded.shared.owner import Owner, is_listening
-from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.owner import DirectoryOwner, is_listening
+from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.process.process_state import is_stopped
@@ -21,10 +21,10 @@ from kudu_storage.wal.shared.participants import status_of
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
 _REFUSALS_MAX: Final = 100          # They take five seconds, and an owner restores a removed socket within three.
-_S = TypeVar("_S", bound=Service)
+_S = TypeVar("_S", bound=OwnerService)
 
 
-class Election(Generic[_S]):
+class OwnerElection(Generic[_S]):
     """One thread at a time connects, and any thread may close.
 
     Args:
@@ -42,11 +42,11 @@ class Election(Generic[_S]):
         self.service: _S | None = None
         self._directory, self._handle, self._give_up = directory, handle, give_up
         self._lock = new_lock()     # Guards the next two.
-        self._owner: Owner | None = None
+        self._owner: DirectoryOwner | None = None
         self._is_closed = False
         self._refusal: str | None = None        # why the last greeting has failed, unless the owner is only busy
 
-    def connect(self, check: Callable[[], None], *, may_be_local: bool, patience_s: float = 0) -> Connection | None:
+    def connect(self, check: Callable[[], None], *, may_be_local: bool, patience_s: float = 0) -> UnixConnection | None:
         """Return a connection to the owner. With `may_be_local`, return None if this process has become the owner.
 
         Args:
@@ -95,7 +95,7 @@ class Election(Generic[_S]):
                             f"but this process cannot use its socket: {self._refusal}", path=self._directory,
                             advice="a sandbox that may use the directory's Unix socket, or read_only=True")
 
-    def _greet(self, check: Callable[[], None]) -> Connection | None:
+    def _greet(self, check: Callable[[], None]) -> UnixConnection | None:
         self._refusal = None
         if self._is_closed:
             return None
@@ -106,7 +106,7 @@ class Election(Generic[_S]):
         except (FileNotFoundError, ConnectionError) as error:
             self._refusal = error.strerror or type(error).__name__
             return None
-        connection = Connection(sock)
+        connection = UnixConnection(sock)
         try:
             greeting = PROTOCOL_VERSION, self.service_type.kind, self.arguments, self._owner is not None
             connection.send(message(REQUEST, 0, encode(("greet", greeting))))
@@ -135,7 +135,7 @@ class Election(Generic[_S]):
                 return False
             if self._owner is not None and not self._owner.is_current:
                 self._resign()
-            self._owner = self._owner or Owner.elect(self._directory, self.service_type)
+            self._owner = self._owner or DirectoryOwner.elect(self._directory, self.service_type)
             if self.service is not None and self.service.has_failed:
                 self._give_up(self.service)
             if self._owner is not None and self.service is None:

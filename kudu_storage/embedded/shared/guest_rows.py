@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeVar
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.embedded.shared.link import Link
+from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout
@@ -22,7 +22,7 @@ _LOOP_PATIENCE_S = 0.5
 _T = TypeVar("_T")
 
 
-class Description(NamedTuple):
+class TabletDescription(NamedTuple):
     version: int
     schema: Schema
     table_name: str
@@ -32,7 +32,7 @@ class Description(NamedTuple):
 class GuestRows:
     """It is thread-safe. Its description is replaced when the owner sends a newer one, or a caller asks for it."""
 
-    def __init__(self, link: Link[TabletService], description: Description, cell_bytes_max: int) -> None:
+    def __init__(self, link: OwnerLink[TabletService], description: TabletDescription, cell_bytes_max: int) -> None:
         self.link = link
         self.tablet_id = description.tablet_id
         self.cell_bytes_max = cell_bytes_max
@@ -69,13 +69,13 @@ class GuestRows:
                     self.describe(_LOOP_PATIENCE_S)
             return self.description.schema
         if sent[0] > self.description.version:
-            self.description = Description(*sent)
+            self.description = TabletDescription(*sent)
         return self.description.schema
 
-    def describe(self, timeout_s: float | None = None) -> Description:
+    def describe(self, timeout_s: float | None = None) -> TabletDescription:
         """Ask the owner for the current description."""
         if (changed := self.link.call("describe", self.description.version, timeout=timeout_s)) is not None:
-            self.description = Description(*changed)
+            self.description = TabletDescription(*changed)
         return self.description
 
     def with_schema(self, act: Callable[[Schema], _T]) -> _T:

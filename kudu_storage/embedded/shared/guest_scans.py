@@ -16,7 +16,7 @@ from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.shared.guest_rows import GuestRows
-from kudu_storage.embedded.shared.link import Handle
+from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.rankings import Ranking, key_direction
@@ -48,7 +48,7 @@ class _GuestScan(OpenScan):
         self._wanted = replace(request.wanted, predicates=list(request.wanted.predicates))
         self._timeout = request.timeout
         self._known = 0, request.wanted.after
-        self._handle: Handle | None = self._link.new_handle()       # A pass keeps it, so it may outlive close().
+        self._handle: GuestHandle | None = self._link.new_handle()       # A pass keeps it, so it may outlive close().
         self.columns, self.schema, self.moment, self.op_index = self._call("open_scan", self._handle.id, request)
         self._again = request._replace(wanted=self._wanted, mode="snapshot", at=self.moment, resumed=None)
 
@@ -78,7 +78,7 @@ class _GuestScan(OpenScan):
     def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
         return self._fetch(self._open_handle(), wanted)
 
-    def _fetch(self, handle: Handle, wanted: Wanted) -> Iterator[ColumnBlock]:
+    def _fetch(self, handle: GuestHandle, wanted: Wanted) -> Iterator[ColumnBlock]:
         pass_handle = self._link.new_handle()
         returned_count, has_begun, has_ended = 0, False, False
         while not has_ended:
@@ -95,12 +95,12 @@ class _GuestScan(OpenScan):
         with limited(self._timeout):
             return self._link.call(name, *arguments)
 
-    def _open_handle(self) -> Handle:
+    def _open_handle(self) -> GuestHandle:
         if self._handle is None:
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
         return self._handle
 
-    def _open_again(self, handle: Handle) -> None:
+    def _open_again(self, handle: GuestHandle) -> None:
         if self._call("open_scan", handle.id, self._again)[0] != self.columns:
             raise ViewOutdated("the scan cannot continue, because both the tablet's owner and its schema have changed",
                                path=self._link.directory, advice="a new scanner()")
@@ -112,7 +112,7 @@ class GuestChangeStream(ChangeStream):
     def __init__(self, rows: GuestRows, since: str | None, follow: bool, timeout: Duration) -> None:
         super().__init__(Rounds(rows.tablet_id, rows.description.table_name, since, follow=follow))
         self._link, self._timeout_s = rows.link, positive_seconds(timeout, "timeout")
-        self._handle: Handle | None = None
+        self._handle: GuestHandle | None = None
 
     def _step(self) -> None:
         # If the response is missed, the owner's stream has gone further than `_rounds`, and has to be dropped.

@@ -6,16 +6,16 @@ from typing import Any, Protocol
 
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, ERROR, NUMBERS, PROTOCOL_VERSION, RESULT, decode, encode
-from kudu_storage.embedded.shared.service import Arguments, Aside, Later, Request, Service
+from kudu_storage.embedded.shared.service import AfterLog, Arguments, Aside, GuestRequest, OwnerService
 from kudu_storage.errors import InternalError, KuduStorageError, LogClosed, TabletClosed, Unsupported
 
 
-class Host(Protocol):
+class GuestHost(Protocol):
     """The methods of Owner that serve a guest's first request."""
 
-    def attach(self, kind: str, arguments: Arguments) -> tuple[Service, Arguments]: ...
+    def attach(self, kind: str, arguments: Arguments) -> tuple[OwnerService, Arguments]: ...
 
     def status(self) -> dict[str, dict[str, Any]]: ...
 
@@ -23,11 +23,11 @@ class Host(Protocol):
 class GuestServer:
     """A guest's first request says what it opens, which then is `service`, or asks for the owner's status."""
 
-    def __init__(self, connection: Connection, owner: Host) -> None:
+    def __init__(self, connection: UnixConnection, owner: GuestHost) -> None:
         self.connection = connection
-        self.service: Service | None = None
+        self.service: OwnerService | None = None
         self.is_own = False     # The guest is the link that holds the ownership.
-        self.in_flight: dict[int, Request] = {}
+        self.in_flight: dict[int, GuestRequest] = {}
         self._owner = owner
         self._withdrawn_ahead: int | None = None        # a request that is about to be sent again
         self._held: dict[int, Any] = {}
@@ -38,14 +38,14 @@ class GuestServer:
         announcement = None
         try:
             while not self._has_ended and (messages := self.connection.receive()) is not None:
-                waiting: list[tuple[int, Later]] = []
+                waiting: list[tuple[int, AfterLog]] = []
                 for kind, request_id, body in messages:
                     if kind == ANNOUNCEMENT:
                         announcement = NUMBERS.unpack(body)
                     elif self.service is not None and self.service.has_failed:
                         self.end()
                     elif not self._has_ended:
-                        request = self.in_flight[request_id] = Request(
+                        request = self.in_flight[request_id] = GuestRequest(
                             request_id, self.connection, self._held, announcement, request_id == self._withdrawn_ahead)
                         self._start(request, body, waiting)
                         announcement = None
@@ -68,7 +68,7 @@ class GuestServer:
         else:
             self.service.dismiss(self.connection)
 
-    def _start(self, request: Request, body: bytes, waiting: list[tuple[int, Later]]) -> None:
+    def _start(self, request: GuestRequest, body: bytes, waiting: list[tuple[int, AfterLog]]) -> None:
         result: Any
         try:
             name, arguments = decode(body)
@@ -80,7 +80,7 @@ class GuestServer:
                 result = getattr(self.service, f"serve_{name}")(request, *arguments)
             if type(result) is Aside:
                 start_thread(lambda: self._finish([(request.id, result)]))
-            elif type(result) is Later:
+            elif type(result) is AfterLog:
                 waiting.append((request.id, result))
             else:
                 self.connection.send(message(RESULT, request.id, encode(result)))

@@ -10,7 +10,7 @@ from typing import Any
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.embedded.shared.call import Call
+from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.errors import (
     LogBackpressure,
@@ -29,7 +29,7 @@ from kudu_storage.tablet.writes.open_transactions import require_no_transaction
 class GuestOperation:
     """A batch that was sent. It implements SentBatch and is its own token, whose errors settle() raises."""
 
-    def __init__(self, call: Call, batch: RowBatch, number: int, tablet_id: str) -> None:
+    def __init__(self, call: GuestCall, batch: RowBatch, number: int, tablet_id: str) -> None:
         self._tablet_id = tablet_id
         self.call = call
         self.batch: RowBatch | None = batch

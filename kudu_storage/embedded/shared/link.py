@@ -20,23 +20,23 @@ from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.call import Call
-from kudu_storage.embedded.shared.connection import Connection
-from kudu_storage.embedded.shared.election import Election
+from kudu_storage.embedded.shared.call import GuestCall
+from kudu_storage.embedded.shared.connection import UnixConnection
+from kudu_storage.embedded.shared.election import OwnerElection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, DESCRIPTION, FAILURE, REQUEST, RESULT, decode, encode
 from kudu_storage.embedded.shared.receiver import Receiver
-from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_text, transaction_text
-from kudu_storage.embedded.shared.waits import Watch
+from kudu_storage.embedded.shared.waits import WaitWatch
 from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn
 from kudu_storage.former_names import logger_name
 
 _log = get_logger(logger_name(__name__))
 _PATIENCE_S: Final = 1.0            # for another process to take over, if this one cannot open the files
-_S = TypeVar("_S", bound=Service)
+_S = TypeVar("_S", bound=OwnerService)
 
 
-class Link(Generic[_S]):
+class OwnerLink(Generic[_S]):
     """It is thread-safe, and belongs to one process.
 
     Attributes:
@@ -54,29 +54,29 @@ class Link(Generic[_S]):
         self.is_closed = False
         self.is_inherited = False
         self._closed_error = closed_error
-        self._election = Election(directory, service_type, arguments, self._receive, self.reconsider)
+        self._election = OwnerElection(directory, service_type, arguments, self._receive, self.reconsider)
         self._ids = itertools.count(1)
         self._lock = _thread.RLock()        # Guards the attributes above, and those that follow.
-        self._calls: dict[int, Call] = {}
+        self._calls: dict[int, GuestCall] = {}
         self._withdrawn_count = 0           # of those
         self._unreported: BaseException | None = None       # a possible loss of entries, until it is raised
         self._standing: dict[int, bytes] = {}
-        self._connection: Connection | None = None
+        self._connection: UnixConnection | None = None
         self._receiver: Receiver | None = None
         self._has_thread = False
         self._is_cut_off = False            # No owner was found, and that has been logged.
-        self._probe: Call | None = None     # the last request for the owner's status
+        self._probe: GuestCall | None = None     # the last request for the owner's status
 
     @property
     def arguments(self) -> Arguments:
         """With which another process opens the same tablet."""
         return self._election.arguments
 
-    def successor(self) -> Link[_S]:
+    def successor(self) -> OwnerLink[_S]:
         """Return another link to the same tablet, which connects at its first request."""
-        return Link(self.directory, self._election.service_type, self.arguments, self._closed_error)
+        return OwnerLink(self.directory, self._election.service_type, self.arguments, self._closed_error)
 
-    def for_child(self) -> Link[_S]:
+    def for_child(self) -> OwnerLink[_S]:
         """Return a link that takes this one's place in a forked child."""
         link = self.successor()
         link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
@@ -88,7 +88,7 @@ class Link(Generic[_S]):
 
     def open(self, timeout_s: float | None) -> None:
         """Find or become the owner, in the calling thread. Raises what opening the tablet raises."""
-        connection = self._election.connect(Watch(self, "open", timeout_s).check, may_be_local=True)
+        connection = self._election.connect(WaitWatch(self, "open", timeout_s).check, may_be_local=True)
         if connection is None:
             self.local = self._election.service
         else:
@@ -114,7 +114,7 @@ class Link(Generic[_S]):
         return self._closed_error(f"the {self._election.service_type.kind} is closed", path=self.directory)
 
     # -- requests ------------------------------------------------------------------------------------------------------
-    def submit(self, name: str, *arguments: object) -> Call:
+    def submit(self, name: str, *arguments: object) -> GuestCall:
         """Send a request without waiting."""
         call = self._new_call(name, arguments)
         with uninterrupted, self._lock:
@@ -146,7 +146,7 @@ class Link(Generic[_S]):
         result = receiver.ask(next(self._ids), encode((name, arguments)))
         return None if result is None else decode(result)
 
-    def withdraw(self, call: Call) -> None:
+    def withdraw(self, call: GuestCall) -> None:
         """Give a request up (L5). Its outcome is RequestWithdrawn, unless it has begun."""
         with uninterrupted, self._lock:
             if call.is_withdrawn or call.id not in self._calls:
@@ -165,10 +165,10 @@ class Link(Generic[_S]):
         if error is not None:
             raise error
 
-    def new_handle(self) -> Handle:
-        return Handle(self, next(self._ids))
+    def new_handle(self) -> GuestHandle:
+        return GuestHandle(self, next(self._ids))
 
-    def keep(self, handle: Handle, name: str, *arguments: object) -> Any:
+    def keep(self, handle: GuestHandle, name: str, *arguments: object) -> Any:
         """Like call(), and repeat the request for each later owner until the handle is released."""
         result = self.call(name, handle.id, *arguments)
         self._standing[handle.id] = _notice(name, handle.id, *arguments)
@@ -181,11 +181,11 @@ class Link(Generic[_S]):
             with uninterrupted:
                 connection.send(_notice("release", handle_id))
 
-    def _new_call(self, name: str, arguments: tuple[object, ...]) -> Call:
+    def _new_call(self, name: str, arguments: tuple[object, ...]) -> GuestCall:
         request_id = next(self._ids)
-        return Call(self, request_id, name, message(REQUEST, request_id, encode((name, arguments))))
+        return GuestCall(self, request_id, name, message(REQUEST, request_id, encode((name, arguments))))
 
-    def _send(self, call: Call) -> None:
+    def _send(self, call: GuestCall) -> None:
         if self.is_closed:
             raise self.closed_error()
         if not self._has_thread:
@@ -198,7 +198,7 @@ class Link(Generic[_S]):
                 self.hurry()
 
     # -- waiting -------------------------------------------------------------------------------------------------------
-    def receive_for(self, call: Call, timeout_s: float | None) -> None:
+    def receive_for(self, call: GuestCall, timeout_s: float | None) -> None:
         if (receiver := self._receiver) is not None:
             receiver.receive_for(call, timeout_s)
 
@@ -218,7 +218,7 @@ class Link(Generic[_S]):
         return transaction_text(probe.result()) if probe and probe.is_done and probe.error is None else None
 
     # -- responses -----------------------------------------------------------------------------------------------------
-    def _run(self, connection: Connection | None) -> None:
+    def _run(self, connection: UnixConnection | None) -> None:
         patience_s = 0.0
         try:
             while True:
@@ -244,7 +244,7 @@ class Link(Generic[_S]):
         if self.is_closed:
             raise self.closed_error()
 
-    def _resend(self, connection: Connection) -> Receiver:
+    def _resend(self, connection: UnixConnection) -> Receiver:
         with self._lock:
             self._require_open()
             for call in [call for call in self._calls.values() if call.is_withdrawn and not call.announcement]:
@@ -276,7 +276,7 @@ class Link(Generic[_S]):
             if (call := self._calls.get(request_id)) is not None:
                 self._finish(call, value, error)
 
-    def _finish(self, call: Call, value: Any, error: BaseException | None) -> None:
+    def _finish(self, call: GuestCall, value: Any, error: BaseException | None) -> None:
         del self._calls[call.id]
         self._withdrawn_count -= call.is_withdrawn
         if self._connection is not None:
@@ -323,12 +323,12 @@ def _outcome_of(kind: int, body: bytes) -> tuple[Any, BaseException | None]:
     return (value, None) if kind in (RESULT, DESCRIPTION) else (None, value)
 
 
-class Handle:
+class GuestHandle:
     """The name of something that an owner holds for this process. It is released when it is dropped."""
 
     _pid = 0        # if __init__() was interrupted
 
-    def __init__(self, link: Link[Any], handle_id: int) -> None:
+    def __init__(self, link: OwnerLink[Any], handle_id: int) -> None:
         self.link, self.id, self._pid = link, handle_id, os.getpid()
 
     @finalizer

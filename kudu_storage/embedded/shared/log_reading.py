@@ -12,8 +12,8 @@ from kudu_storage._native.wal.writer import seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
-from kudu_storage.embedded.shared.call import Call
-from kudu_storage.embedded.shared.link import Link
+from kudu_storage.embedded.shared.call import GuestCall
+from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
@@ -23,7 +23,7 @@ _WAIT_SLICE_S: Final = 1.0      # The owner's thread that waits for a reader end
 
 class _LinkedLog(Protocol):
     @property
-    def _link(self) -> Link[Any]: ...
+    def _link(self) -> OwnerLink[Any]: ...
 
 
 def read_entries(log: _LinkedLog, from_index: int | None, max_bytes: int | None) -> Iterator[Entry]:
@@ -99,7 +99,7 @@ class GuestFollower(Iterator[Entry], AsyncIterator[Entry]):
             raise StopAsyncIteration
         return self._part.popleft()
 
-    def _requests(self) -> Iterator[Call]:
+    def _requests(self) -> Iterator[GuestCall]:
         """Yield requests for the caller to wait for, until there are entries, the time is up or the log is closed."""
         until = math.inf if self._timeout is None else time.monotonic() + self._timeout
         while (log := self._log) is not None:

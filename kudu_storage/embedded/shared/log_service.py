@@ -5,7 +5,7 @@ import contextlib
 from typing import Any, Final
 
 from kudu_storage._native.wal.entries import Entry, EntryIterator
-from kudu_storage.embedded.shared.service import Aside, Later, Request, Service
+from kudu_storage.embedded.shared.service import AfterLog, Aside, GuestRequest, OwnerService
 from kudu_storage.errors import (
     Collected,
     InvalidArgument,
@@ -25,8 +25,9 @@ UNREPEATABLE_METHODS: Final = ("drop_consumer", "reset_consumer")
 _PART_BYTES: Final = 1 << 20
 
 
-class LogService(Service):
-    def serve_log(self, request: Request, name: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> object:
+class LogService(OwnerService):
+    def serve_log(self, request: GuestRequest, name: str, arguments: tuple[Any, ...],
+                  options: dict[str, Any]) -> object:
         def run() -> object:
             return getattr(self.log, name)(*arguments, **options)
 
@@ -40,13 +41,13 @@ class LogService(Service):
             return request.at_most_once(f"{name}()", self.log.path, run)
         raise InvalidArgument(f"a shared log has no operation {name!r}")
 
-    def serve_flush(self, request: Request) -> Later:
-        return Later(self.log._writer.flush)
+    def serve_flush(self, request: GuestRequest) -> AfterLog:
+        return AfterLog(self.log._writer.flush)
 
-    def serve_flush_archive(self, request: Request, timeout_s: float | None) -> Aside:
+    def serve_flush_archive(self, request: GuestRequest, timeout_s: float | None) -> Aside:
         return Aside(lambda: self.log.flush_archive(timeout_s))
 
-    def serve_set_term(self, request: Request, term: int) -> None:
+    def serve_set_term(self, request: GuestRequest, term: int) -> None:
         self.log.term = term
 
     def find_announced(self, term: int, index: int, timestamp: int) -> Entry | None:
@@ -64,7 +65,7 @@ class LogService(Service):
         return entry if (entry.term, entry.timestamp) == (term, timestamp) else None
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def serve_read(self, request: Request, start: int | None, after: tuple[int, int] | None, end: int | None,
+    def serve_read(self, request: GuestRequest, start: int | None, after: tuple[int, int] | None, end: int | None,
                    max_bytes: int | None, wait_s: float) -> object:
         """The result is the first index, the log's last index, and a part of the entries up to `end`.
 
@@ -87,10 +88,10 @@ class LogService(Service):
         part = read(start)
         return part if part[2] or not wait_s else Aside(wait_and_read)
 
-    def serve_read_batches(self, request: Request, first: int, last: int, max_bytes: int) -> list[bytes]:
+    def serve_read_batches(self, request: GuestRequest, first: int, last: int, max_bytes: int) -> list[bytes]:
         return [bytes(part) for part in self.log.read_batches(first, last, max_bytes)]
 
-    def serve_anchor(self, request: Request, handle: int, index: int, owner: str) -> None:
+    def serve_anchor(self, request: GuestRequest, handle: int, index: int, owner: str) -> None:
         if (held := request.held.get(handle)) is None:
             request.held[handle] = _HeldAnchor(self.log, index, owner)
         else:

@@ -6,22 +6,22 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
-from kudu_storage.embedded.shared.link import Link
-from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.link import OwnerLink
+from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
 from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
 
-_S = TypeVar("_S", bound=Service)
-_memberships: WeakMembers[Membership[Any]] = WeakMembers()
+_S = TypeVar("_S", bound=OwnerService)
+_memberships: WeakMembers[ProcessLink[Any]] = WeakMembers()
 
 
-class Membership(Generic[_S]):
+class ProcessLink(Generic[_S]):
     """Opens the link. Raises what opening the tablet raises."""
 
-    def __init__(self, link: Link[_S], timeout_s: float | None) -> None:
+    def __init__(self, link: OwnerLink[_S], timeout_s: float | None) -> None:
         notice_fork()
         refuse_eventlet()
         self._link = link
@@ -33,7 +33,7 @@ class Membership(Generic[_S]):
             raise
 
     @property
-    def link(self) -> Link[_S]:
+    def link(self) -> OwnerLink[_S]:
         notice_fork()
         return self._link
 
@@ -48,7 +48,7 @@ class Membership(Generic[_S]):
         return service
 
     def status(self) -> dict[str, Any]:
-        """Return the owner's Service.status(). An owner of release 0.4 has none, so only its id is given then."""
+        """Return the owner's OwnerService.status(). An owner of release 0.4 has none, so only its id is given then."""
         if (service := self.local) is not None:
             return service.status()
         try:

@@ -26,9 +26,9 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import sleep, start_thread
 from kudu_storage.embedded.shared import sockets
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.guest_server import GuestServer
-from kudu_storage.embedded.shared.service import Arguments, Service
+from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.sockets import Socket
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, LogClosed, LogLocked
 from kudu_storage.former_names import logger_name
@@ -47,10 +47,10 @@ _LOOK_EVERY_S: Final = 1.0      # The owner checks this often that guests can st
 _LISTENING_BYTE: Final = 0      # The owner locks this byte while it accepts guests (O5).
 
 
-class Owner:
-    """Use `Owner.elect()`. It is thread-safe."""
+class DirectoryOwner:
+    """Use `DirectoryOwner.elect()`. It is thread-safe."""
 
-    def __init__(self, directory: str, service_type: type[Service], lock: LockFile, is_successor: bool) -> None:
+    def __init__(self, directory: str, service_type: type[OwnerService], lock: LockFile, is_successor: bool) -> None:
         self._directory = directory
         self._service_type = service_type
         self._lock = lock
@@ -58,15 +58,15 @@ class Owner:
         self._grace_until = 0.0
         self._had_failure = False
         self._mutex = _thread.RLock()       # Guards what follows, and is held while a service opens or closes.
-        self._services: dict[str, Service] = {}
-        self._users: Counter[Service] = Counter()
+        self._services: dict[str, OwnerService] = {}
+        self._users: Counter[OwnerService] = Counter()
         self._guests: set[GuestServer] = set()
         self._listener: Socket | None = None
         self._rights: Rights | None = None      # that the listener has
         self._is_closed = False
 
     @classmethod
-    def elect(cls, directory: str, service_type: type[Service]) -> Owner | None:
+    def elect(cls, directory: str, service_type: type[OwnerService]) -> DirectoryOwner | None:
         """Become the owner. Returns None if there is one. Raises OSError."""
         is_successor = os.path.lexists(os.path.join(directory, OWNER_LOCK_NAME))
         lock = _take_lock(directory)
@@ -80,8 +80,8 @@ class Owner:
     def status(self) -> dict[str, dict[str, Any]]:
         return {key: service.status() for key, service in self._services.copy().items()}
 
-    def attach(self, kind: str, arguments: Arguments) -> tuple[Service, Arguments]:
-        """Return the service that a process asks for, and what Service.admit() returns. It is opened if necessary."""
+    def attach(self, kind: str, arguments: Arguments) -> tuple[OwnerService, Arguments]:
+        """Return the service that a process asks for, and what its admit() returns. It is opened if necessary."""
         if kind != self._service_type.kind:
             raise InvalidArgument(f"another process shares the directory as a {self._service_type.kind}, not as a "
                                   f"{kind}", path=self._directory)
@@ -108,7 +108,7 @@ class Owner:
         if self._listener is None:
             self._listen_again()
 
-    def close(self, own: Service | None = None, left_by: str | None = None) -> None:
+    def close(self, own: OwnerService | None = None, left_by: str | None = None) -> None:
         """Close everything and let another process take over. Raises the errors of closing `own`."""
         with self._mutex:
             self._is_closed = True
@@ -133,7 +133,7 @@ class Owner:
             finally:
                 self._lock.close()
 
-    def _open(self, arguments: Arguments) -> Service:
+    def _open(self, arguments: Arguments) -> OwnerService:
         while True:
             try:
                 service = self._service_type.open(self._directory, arguments)
@@ -156,7 +156,7 @@ class Owner:
             start_thread(release)
         return service
 
-    def _detach(self, service: Service) -> None:
+    def _detach(self, service: OwnerService) -> None:
         with self._mutex:
             self._users[service] -= 1
             if not self._users[service]:
@@ -164,7 +164,7 @@ class Owner:
                 if self._services.get(service.key) is service:
                     self._retire(service)
 
-    def _retire(self, service: Service) -> None:
+    def _retire(self, service: OwnerService) -> None:
         """Close a service that has failed or is unused. Its guests connect again. The caller holds the mutex."""
         del self._services[service.key]
         self._had_failure |= service.has_failed
@@ -196,7 +196,7 @@ class Owner:
             while not self._is_closed:
                 try:
                     if poller.poll(_LOOK_EVERY_S * 1000) and not self._is_closed:
-                        self._welcome(Connection(sockets.accept(listener)))
+                        self._welcome(UnixConnection(sockets.accept(listener)))
                     if time.monotonic() >= look_at:
                         look_at, is_intact = time.monotonic() + _LOOK_EVERY_S, self._is_intact()
                         # At first sight, the whole directory may be in the midst of its removal.
@@ -230,7 +230,7 @@ class Owner:
             self._listen_again()
             return True
 
-    def _welcome(self, connection: Connection) -> None:
+    def _welcome(self, connection: UnixConnection) -> None:
         guest = GuestServer(connection, self)
 
         def serve() -> None:
@@ -291,7 +291,7 @@ def _is_current(lock: LockFile, directory: str) -> bool:
         return False
 
 
-def _close_for_guests(service: Service) -> None:
+def _close_for_guests(service: OwnerService) -> None:
     """Close a service whose errors belong to other processes, which learn the outcome of each write by themselves."""
     try:
         service.close()

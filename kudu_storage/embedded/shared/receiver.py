@@ -17,8 +17,8 @@ from typing import Final
 from kudu_storage._native.base.step_lock import Gate, may_yield
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.embedded.shared._wire import exchange
-from kudu_storage.embedded.shared.call import Call
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.call import GuestCall
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.errors import OutcomeUnknown
 
 _STAND_BY_S: Final = 0.01
@@ -28,7 +28,7 @@ _TURN_S: Final = 0.01       # A caller's turn delays its signal handlers.
 class Receiver:
     """`handle` is called with each message, and `calls` are the requests that have no response yet."""
 
-    def __init__(self, connection: Connection, handle: Callable[[int, int, bytes], None], calls: Sized) -> None:
+    def __init__(self, connection: UnixConnection, handle: Callable[[int, int, bytes], None], calls: Sized) -> None:
         self._connection, self._handle, self._calls = connection, handle, calls
         self._turn = _thread.RLock()        # A finalizer may make a call during a turn.
         self._has_ended = False
@@ -55,7 +55,7 @@ class Receiver:
             if not self._calls:     # A later request finds the new gate.
                 self._standing_by.wait(_STAND_BY_S)
 
-    def receive_for(self, call: Call, timeout_s: float | None) -> None:
+    def receive_for(self, call: GuestCall, timeout_s: float | None) -> None:
         """Read in the caller's thread for a moment, if it can have the turn. Then the caller has to wait for `call`."""
         if may_yield():
             self.hurry()

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from kudu_storage.common.structs import struct
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.connection import Announce, Connection
+from kudu_storage.embedded.shared.connection import Announce, UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed
 from kudu_storage.wal.anchors import Anchor
@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 
 
 @struct()
-class Later:
+class AfterLog:
     """An operation's result that waits for the log. The requests that have arrived meanwhile are started first."""
 
     finish: Callable[[], object]
@@ -33,7 +33,7 @@ class Aside:
 
 
 @struct()
-class Request:
+class GuestRequest:
     """A guest's request.
 
     Attributes:
@@ -43,13 +43,13 @@ class Request:
     """
 
     id: int
-    connection: Connection
+    connection: UnixConnection
     held: dict[int, Any]
     announcement: tuple[int, int, int] | None
     is_withdrawn: bool = False
 
     def announcing(self, act: Callable[[Announce], _T]) -> _T:
-        """As Connection.announcing(), in which the writes of one guest take turns. Raises RequestWithdrawn."""
+        """As UnixConnection.announcing(), in which the writes of one guest take turns. Raises RequestWithdrawn."""
         def act_if_wanted(announce: Announce) -> _T:
             self.require_wanted()
             return act(announce)
@@ -77,7 +77,7 @@ class Request:
         return Aside(run)
 
 
-class Service:
+class OwnerService:
     """An open tablet in its owner's process. A request for "name" calls the method `serve_name`."""
 
     kind: ClassVar[str]
@@ -85,10 +85,10 @@ class Service:
     def __init__(self, key: str, log: Log) -> None:
         self.key = key
         self.log = log
-        self.connections: set[Connection] = set()
+        self.connections: set[UnixConnection] = set()
 
     @classmethod
-    def located(cls, arguments: Arguments, services: Iterable[Service]) -> Arguments:
+    def located(cls, arguments: Arguments, services: Iterable[OwnerService]) -> Arguments:
         """Return a process's arguments with the paths by which the owner, which has these services, finds the files."""
         return arguments
 
@@ -139,10 +139,10 @@ class Service:
                                   advice="the same archive and archive_timeout, or close it in all processes first")
         return wanted.arguments
 
-    def welcome(self, connection: Connection) -> None:
+    def welcome(self, connection: UnixConnection) -> None:
         self.connections.add(connection)
 
-    def dismiss(self, connection: Connection) -> None:
+    def dismiss(self, connection: UnixConnection) -> None:
         """End a guest's connection, and tell it if entries that were acknowledged before their sync may be lost."""
         if self.log._writer.is_poisoned and self.log._backend.writable().options.durability != FSYNC:
             connection.send(message(FAILURE, 0, encode(self.log._writer.poisoned())))
@@ -153,9 +153,9 @@ class Service:
         guests = {connection.peer_pid for connection in tuple(self.connections)}
         return {"owner": os.getpid(), "guests": sorted(guests - {os.getpid()})}
 
-    def serve_status(self, request: Request) -> dict[str, Any]:
+    def serve_status(self, request: GuestRequest) -> dict[str, Any]:
         return self.status()
 
-    def serve_release(self, request: Request, handle: int) -> None:
+    def serve_release(self, request: GuestRequest, handle: int) -> None:
         if (held := request.held.pop(handle, None)) is not None:
             held.close()

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import REQUEST, RESULT, decode, encode
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.process.process_state import is_stopped
@@ -35,7 +35,7 @@ def ask_owner(directory: str, timeout_s: float) -> DirectoryStatus:
     pid, until = owner_pid(directory), time.monotonic() + timeout_s
     if (sock := sockets.connect(directory)) is None:
         return DirectoryStatus(pid is not None, False, pid, {})
-    with contextlib.closing(Connection(sock)) as connection:
+    with contextlib.closing(UnixConnection(sock)) as connection:
         connection.send(message(REQUEST, 1, encode(("status", ()))))
         while (left_s := until - time.monotonic()) > 0 and (messages := connection.receive(left_s)) is not None:
             for kind, _, body in messages:

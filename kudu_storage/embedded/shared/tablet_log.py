@@ -13,10 +13,10 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared import log_service
-from kudu_storage.embedded.shared.link import Handle, Link
+from kudu_storage.embedded.shared.link import GuestHandle, OwnerLink
 from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
 from kudu_storage.embedded.shared.log_service import LogService
-from kudu_storage.embedded.shared.membership import Membership
+from kudu_storage.embedded.shared.membership import ProcessLink
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
 from kudu_storage.process.event_loop import current_loop
@@ -37,9 +37,9 @@ _REPORTS: Final = (*log_service.PROPERTIES, "consumers", "stats")
 
 
 class _LinkedBackend(LogBackend):
-    def __init__(self, membership: Membership[Any], path: str, given_path: str, options: LogOptions) -> None:
+    def __init__(self, membership: ProcessLink[Any], path: str, given_path: str, options: LogOptions) -> None:
         super().__init__(path, given_path)
-        self._membership: Membership[LogService] = membership
+        self._membership: ProcessLink[LogService] = membership
         self._options = options
 
     @property
@@ -50,7 +50,7 @@ class _LinkedBackend(LogBackend):
         return Unsupported(f"{what} is not available for the log of a shared tablet", path=self.path)
 
     @property
-    def _link(self) -> Link[LogService]:
+    def _link(self) -> OwnerLink[LogService]:
         return self._membership.link
 
     def describe(self) -> str:
@@ -115,8 +115,8 @@ class _LinkedBackend(LogBackend):
 class TabletLog(Log):
     """It has the methods of `Log` that do not write entries, and can be used after a fork."""
 
-    def __init__(self, membership: Membership[Any], directory: str, real_directory: str, options: LogOptions) -> None:
-        self._membership: Membership[LogService] = membership
+    def __init__(self, membership: ProcessLink[Any], directory: str, real_directory: str, options: LogOptions) -> None:
+        self._membership: ProcessLink[LogService] = membership
         self._linked = _LinkedBackend(membership, real_directory, directory, options)
         super().__init__(self._linked)
 
@@ -124,7 +124,7 @@ class TabletLog(Log):
         return getattr, (vars(self)["_shared_tablet"], "log")
 
     @property
-    def _link(self) -> Link[LogService]:
+    def _link(self) -> OwnerLink[LogService]:
         return self._membership.link
 
     def flush(self, timeout: Duration | None = None) -> None:
@@ -241,7 +241,7 @@ class TabletLog(Log):
 class _GuestAnchor:
     """Stands in for the registry of one anchor that the owner holds."""
 
-    def __init__(self, handle: Handle) -> None:
+    def __init__(self, handle: GuestHandle) -> None:
         self._handle = handle
 
     def _move(self, anchor: Anchor, index: int) -> None:

@@ -23,11 +23,11 @@ from kudu_storage.embedded.backends.options import check_options
 from kudu_storage.embedded.backends.which_tablet import check_same, choose, find
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.embedded.shared._wire import message
-from kudu_storage.embedded.shared.connection import Connection
+from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.logged_failures import logged_failures
 from kudu_storage.embedded.shared.messages import DESCRIPTION, decode, encode
-from kudu_storage.embedded.shared.service import Arguments, Aside, Later, Request, Service
+from kudu_storage.embedded.shared.service import AfterLog, Arguments, Aside, GuestRequest, OwnerService
 from kudu_storage.errors import (
     InvalidArgument,
     LogBackpressure,
@@ -80,7 +80,7 @@ class TabletService(LogService):
         self._empty_batch = functools.lru_cache(FORMER_SCHEMAS_MAX)(_empty_batch)
 
     @classmethod
-    def located(cls, arguments: Arguments, services: Iterable[Service]) -> Arguments:
+    def located(cls, arguments: Arguments, services: Iterable[OwnerService]) -> Arguments:
         """A guest in another container may know the data directories by other paths."""
         paths = [*arguments["fs_data_dirs"], *filter(None, [arguments["fs_metadata_dir"]])]
         for service in () if all(map(os.path.isdir, paths)) else services:
@@ -148,7 +148,7 @@ class TabletService(LogService):
         return {**super().status(), "table": self.tablet.table_name,
                 "transaction": None if pause is None else {"process": pause.process, "seconds": pause.seconds}}
 
-    def serve_tablet(self, request: Request, name: str, options: dict[str, Any]) -> object:
+    def serve_tablet(self, request: GuestRequest, name: str, options: dict[str, Any]) -> object:
         if name not in METHODS:
             raise InvalidArgument(f"a shared tablet has no operation {name!r}")
         self.tablet.rows.require_usable()
@@ -161,7 +161,7 @@ class TabletService(LogService):
         view = self.tablet.rows.view
         return view.schema_version, view.schema, self.tablet.table_name, self.key
 
-    def serve_describe(self, request: Request, known_version: int) -> tuple[int, Schema, str, str] | None:
+    def serve_describe(self, request: GuestRequest, known_version: int) -> tuple[int, Schema, str, str] | None:
         self.tablet.rows.require_usable()
         description = self.describe()
         return None if description[0] == known_version else description
@@ -173,11 +173,11 @@ class TabletService(LogService):
             for connection in tuple(self.connections):
                 connection.send(message(DESCRIPTION, 0, encode(self.describe())))
 
-    def welcome(self, connection: Connection) -> None:
+    def welcome(self, connection: UnixConnection) -> None:
         super().welcome(connection)
         connection.send(message(DESCRIPTION, 0, encode(self.describe())))
 
-    def serve_alter(self, request: Request, basis: tuple[Schema, int] | None, schema: Schema | None,
+    def serve_alter(self, request: GuestRequest, basis: tuple[Schema, int] | None, schema: Schema | None,
                     table_name: str | None, timeout: float | None, *version_columns: str | None) -> Aside:
         """Switch to a schema that a guest has computed from `basis`, the schema and the next column id.
 
@@ -193,8 +193,8 @@ class TabletService(LogService):
         return Aside(alter) if basis is None else request.at_most_once("alter()", self.tablet.path, alter)
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def serve_write(self, request: Request, client_schema: bytes, encoded: tuple[int, bytes, bytes],
-                    conditions: dict[int, Condition] | None = None) -> Later | Aside:
+    def serve_write(self, request: GuestRequest, client_schema: bytes, encoded: tuple[int, bytes, bytes],
+                    conditions: dict[int, Condition] | None = None) -> AfterLog | Aside:
         """The result is the number of rejected rows, the first of them and, with conditions, the values that these
         found. `client_schema` is a pickle.
         """
@@ -226,7 +226,7 @@ class TabletService(LogService):
 
         if request.announcement is None and leader.has_room:
             with contextlib.suppress(LogBackpressure):
-                return Later(functools.partial(finish, append()))
+                return AfterLog(functools.partial(finish, append()))
         return Aside(write)
 
     def _recover(self, batch: RowBatch, term: int, index: int, timestamp: int) -> list[FailedRow] | None:
@@ -264,7 +264,7 @@ class TabletService(LogService):
         return with_verdicts(failures, decision.failures), decision.values
 
     # -- transactions --------------------------------------------------------------------------------------------------
-    def serve_begin(self, request: Request, handle: int, timeout: float | None) -> Aside:
+    def serve_begin(self, request: GuestRequest, handle: int, timeout: float | None) -> Aside:
         """The result is the schema's version."""
         self.tablet.rows.require_usable()
         staged = request.held[handle] = StagedWrite(self.tablet.leader, self.tablet.reader_of,
@@ -276,34 +276,34 @@ class TabletService(LogService):
 
         return Aside(begin)
 
-    def serve_stage(self, request: Request, handle: int, kind: int, encoded: tuple[int, bytes, bytes],
+    def serve_stage(self, request: GuestRequest, handle: int, kind: int, encoded: tuple[int, bytes, bytes],
                     condition: Condition | None) -> dict[str, Any] | None:
         return _staged(request, handle).stage(kind, self.tablet.leader.new_batch().restored(*encoded), condition)
 
-    def serve_get_staged(self, request: Request, handle: int, key: object) -> Row | None:
+    def serve_get_staged(self, request: GuestRequest, handle: int, key: object) -> Row | None:
         return _staged(request, handle).get(key)
 
-    def serve_scan_staged(self, request: Request, handle: int, wanted: Wanted) -> Aside:
+    def serve_scan_staged(self, request: GuestRequest, handle: int, wanted: Wanted) -> Aside:
         return Aside(functools.partial(_staged(request, handle).scan, wanted))
 
-    def serve_commit(self, request: Request, handle: int) -> Later | None:
+    def serve_commit(self, request: GuestRequest, handle: int) -> AfterLog | None:
         if request.announcement is not None and self._is_applied(*request.announcement):
             return None
         operation = request.announcing(_staged(request, handle).append)
-        return None if operation is None else Later(lambda: self.tablet.leader.wait(operation).timestamp)
+        return None if operation is None else AfterLog(lambda: self.tablet.leader.wait(operation).timestamp)
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def serve_look_up(self, request: Request, name: str, keys: Any, at: int | None) -> object:
+    def serve_look_up(self, request: GuestRequest, name: str, keys: Any, at: int | None) -> object:
         if name not in _LOOKUPS:
             raise InvalidArgument(f"a shared tablet has no lookup {name!r}")
         run = functools.partial(getattr(self.tablet, name), keys, at, None)
         return Aside(run) if at is not None or (name == "get_many" and len(keys) > _QUICK_KEYS_MAX) else run()
 
-    def serve_get(self, request: Request, key: object) -> tuple[object, ...]:
+    def serve_get(self, request: GuestRequest, key: object) -> tuple[object, ...]:
         """The result is empty, or the names and the values of the row, which are faster to send than the row."""
         return () if (row := self.tablet.get(key, None, None)) is None else (row._columns, tuple(row))
 
-    def serve_open_scan(self, request: Request, handle: int, wanted: ScanRequest) -> object:
+    def serve_open_scan(self, request: GuestRequest, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""
         def open_scan() -> tuple[Schema, Schema, int, int]:
             scan = request.held[handle] = self.tablet.scan_opener().open_scan(wanted)
@@ -311,11 +311,11 @@ class TabletService(LogService):
 
         return Aside(open_scan)
 
-    def serve_count_scan(self, request: Request, handle: int) -> Aside | None:
+    def serve_count_scan(self, request: GuestRequest, handle: int) -> Aside | None:
         """The result is None if the scan was opened by another owner."""
         return None if (scan := request.held.get(handle)) is None else Aside(scan.count)
 
-    def serve_scan(self, request: Request, handle: int, pass_handle: int, wanted: Wanted | None,
+    def serve_scan(self, request: GuestRequest, handle: int, pass_handle: int, wanted: Wanted | None,
                    returned_count: int) -> Aside | None:
         """The result is the next blocks of a pass and whether it has ended, or None if this owner does not hold it.
 
@@ -326,14 +326,14 @@ class TabletService(LogService):
         parts = request.held.get(pass_handle)
         return None if parts is None else Aside(parts.take)
 
-    def serve_step_changes(self, request: Request, handle: int, rounds: Rounds, timeout_s: float) -> Aside:
+    def serve_step_changes(self, request: GuestRequest, handle: int, rounds: Rounds, timeout_s: float) -> Aside:
         """Run one step of a change stream. The result is its new state, with the events of the step."""
         if (stream := request.held.get(handle)) is None:
             stream = request.held[handle] = _HeldStream(self.tablet.changes(None, True, timeout_s))
         return Aside(functools.partial(stream.step, rounds))
 
 
-def _staged(request: Request, handle: int) -> StagedWrite:
+def _staged(request: GuestRequest, handle: int) -> StagedWrite:
     staged: StagedWrite | None = request.held.get(handle)
     if staged is None:
         raise TransactionAborted("the owner of the shared directory ended during the transaction",

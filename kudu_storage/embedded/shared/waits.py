@@ -23,7 +23,7 @@ _TICK_S: Final = 0.5
 _SILENT_TICKS: Final = 4        # They are counted, so that a pause of this process is not taken for the owner's.
 
 
-class Peer(Protocol):
+class AwaitedPeer(Protocol):
     """The way to an owner."""
 
     directory: str
@@ -36,10 +36,10 @@ class Peer(Protocol):
         """Return what is being waited for, or None if the owner is at work."""
 
 
-class Watch:
+class WaitWatch:
     """Watches one wait, which calls check() at least after each `slice_s()`."""
 
-    def __init__(self, peer: Peer, name: str, timeout_s: float | None) -> None:
+    def __init__(self, peer: AwaitedPeer, name: str, timeout_s: float | None) -> None:
         self._peer, self._name = peer, name
         self._began = now = time.monotonic()
         self._until = math.inf if timeout_s is None else now + timeout_s

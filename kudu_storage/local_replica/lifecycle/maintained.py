@@ -119,7 +119,7 @@ class MaintainedTablet:
 
 
 class SchedulerBudget:
-    """Implements tablet.ports.MemoryBudget for one tablet's store, using the scheduler. Does not keep the tablet alive.
+    """Implements tablet.ports.WriteBudget for one tablet's store, using the scheduler. Does not keep the tablet alive.
     """
 
     def __init__(self, scheduler: Scheduler, tablet: MaintainedTablet) -> None:

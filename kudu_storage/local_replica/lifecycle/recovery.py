@@ -26,7 +26,7 @@ from kudu_storage.replay.rowsets_on_disk import (
 from kudu_storage.replay.superblock_age import require_current_superblock
 from kudu_storage.tablet.stores.auto_increment import flushed_counter
 from kudu_storage.tablet.stores.flushed import with_store
-from kudu_storage.tablet.stores.history import Age, History, mark_by_age
+from kudu_storage.tablet.stores.history import HistoryAge, KeptHistory, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.lineage import Lineage
 from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, TabletMetadata
@@ -82,8 +82,8 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
     return rows
 
 
-def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, age: Age, path: str,
-                now_us: int) -> History:
+def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, age: HistoryAge, path: str,
+                now_us: int) -> KeptHistory:
     """Return the history mark: now minus the history age, as on a server, or what the files imply without an age.
 
     The clock may have gone back since history was dropped. So "now" is at least the time of the newest operation, and
@@ -94,7 +94,7 @@ def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, 
         found = history_of(superblock, recovered.rowsets, max(applied, recovered.last_timestamp), age=age,
                            until_micros=now, highest_rowset_id=recovered.rowset_id)
     else:
-        found = History(mark_by_age(age.seconds, now) if is_flushed(superblock) else 0, age).at_least(
+        found = KeptHistory(mark_by_age(age.seconds, now) if is_flushed(superblock) else 0, age).at_least(
             stored_history_mark(superblock.message))
     return replace(found, mark=min(found.mark, applied + 1))
 

@@ -26,7 +26,7 @@ Reason = Literal["log", "memory", "replay", "disk", "gain"]
 
 
 @struct(frozen=True)
-class Candidate:
+class ScoredOp:
     """An operation that could run now."""
 
     kind: Kind
@@ -40,8 +40,8 @@ class Candidate:
 
 
 @struct(frozen=True)
-class Decision:
-    candidate: Candidate
+class OpChoice:
+    candidate: ScoredOp
     reason: Reason
     text: str
 
@@ -92,8 +92,8 @@ def store_to_flush(stores: Iterable[StoreFacts], memory_used: float) -> StoreFac
                key=lambda s: (s.memory_bytes * weight + s.log_bytes * (1 - weight), s.memory_bytes))
 
 
-def choose(candidates: Sequence[Candidate], policy: MaintenancePolicy, *, memory_pressure: bool,
-           dice: Callable[[], float]) -> Decision | None:
+def choose(candidates: Sequence[ScoredOp], policy: MaintenancePolicy, *, memory_pressure: bool,
+           dice: Callable[[], float]) -> OpChoice | None:
     """Return the next operation, or None. `dice` returns a random number from 0 to 1, and is called only when needed.
     """
     for found in (_free_log(candidates), _relieve_memory(candidates) if memory_pressure else None,
@@ -106,33 +106,33 @@ def choose(candidates: Sequence[Candidate], policy: MaintenancePolicy, *, memory
     gains = gaining is not None and gaining.gain > 0
     if freeing is not None and freeing.disk_bytes > policy.disk_bytes_min \
             and (not gains or dice() <= policy.disk_chance):
-        return Decision(freeing, "disk", f"frees {freeing.disk_bytes} bytes on disk")
+        return OpChoice(freeing, "disk", f"frees {freeing.disk_bytes} bytes on disk")
     if gains:
         assert gaining is not None
-        return Decision(gaining, "gain", f"gains {gaining.gain:.6f}")
+        return OpChoice(gaining, "gain", f"gains {gaining.gain:.6f}")
     return None
 
 
-def _free_log(candidates: Sequence[Candidate]) -> Decision | None:
+def _free_log(candidates: Sequence[ScoredOp]) -> OpChoice | None:
     best = max((c for c in candidates if c.low_io and c.log_bytes > 0), key=lambda c: c.log_bytes, default=None)
-    return None if best is None else Decision(best, "log", f"frees {best.log_bytes} bytes of log")
+    return None if best is None else OpChoice(best, "log", f"frees {best.log_bytes} bytes of log")
 
 
-def _holder(candidates: Sequence[Candidate]) -> Candidate | None:
+def _holder(candidates: Sequence[ScoredOp]) -> ScoredOp | None:
     """Among the operations that free memory, return the one that anchors the most log, then the most memory."""
     return max((c for c in candidates if c.memory_bytes > 0), key=lambda c: (c.log_bytes, c.memory_bytes), default=None)
 
 
-def _relieve_memory(candidates: Sequence[Candidate]) -> Decision | None:
+def _relieve_memory(candidates: Sequence[ScoredOp]) -> OpChoice | None:
     best = _holder(candidates)
-    return None if best is None else Decision(
+    return None if best is None else OpChoice(
         best, "memory",
         f"under memory pressure: frees {best.memory_bytes} bytes of memory and {best.log_bytes} bytes of log")
 
 
-def _shorten_replay(candidates: Sequence[Candidate], policy: MaintenancePolicy) -> Decision | None:
+def _shorten_replay(candidates: Sequence[ScoredOp], policy: MaintenancePolicy) -> OpChoice | None:
     best = _holder(candidates)
     if best is None or best.log_bytes < policy.log_bytes_max:
         return None
-    return Decision(best, "replay",
+    return OpChoice(best, "replay",
                     f"a restart would replay {best.log_bytes} bytes of log for {best.target or best.kind}")

@@ -24,7 +24,7 @@ _ITEMS_SHOWN: Final = 4         # of a kind, in text
 
 
 @struct(frozen=True)
-class Item:
+class PlanItem:
     """Something read, written or removed."""
 
     what: str
@@ -54,9 +54,9 @@ class Plan:
     """
 
     action: Action
-    reads: tuple[Item, ...] = ()
-    writes: tuple[Item, ...] = ()
-    removes: tuple[Item, ...] = ()
+    reads: tuple[PlanItem, ...] = ()
+    writes: tuple[PlanItem, ...] = ()
+    removes: tuple[PlanItem, ...] = ()
     memory_bytes_freed: int = 0
     anchors_freed: tuple[AnchorFacts, ...] = ()
     log_bytes_freed: int = 0
@@ -120,18 +120,19 @@ def _flush_memrowset(facts: TabletFacts, action: Action, policy: Policy) -> Plan
     stores = [store for store in facts.stores if store.rowset_id is None]
     size = sum(store.memory_bytes for store in stores)
     count = rowset_count_of(size, policy.compaction.within(facts.work))
-    written = Item(f"{_count(count, 'rowset')}: columns, UNDO deltas, bloom filter, key index", size, "at most")
+    written = PlanItem(f"{_count(count, 'rowset')}: columns, UNDO deltas, bloom filter, key index", size, "at most")
     return _without_stores(facts, action, stores, written)
 
 
 def _flush_deltas(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     stores = [store for store in facts.stores if store.rowset_id in action.rowset_ids]
     files = "a REDO file of" if len(action.rowset_ids) == 1 else "a REDO file for each of"
-    written = Item(f"{files} {rowsets_text(action.rowset_ids)}", sum(store.memory_bytes for store in stores), "at most")
+    written = PlanItem(f"{files} {rowsets_text(action.rowset_ids)}", sum(store.memory_bytes for store in stores),
+                       "at most")
     return _without_stores(facts, action, stores, written)
 
 
-def _without_stores(facts: TabletFacts, action: Action, stores: Sequence[StoreInMemory], *written: Item) -> Plan:
+def _without_stores(facts: TabletFacts, action: Action, stores: Sequence[StoreInMemory], *written: PlanItem) -> Plan:
     freed = {store.name for store in stores}
     stay = [anchor for anchor in facts.anchors if anchor.owner not in freed]
     held_by = stay[0] if stay else None
@@ -146,18 +147,20 @@ def _without_stores(facts: TabletFacts, action: Action, stores: Sequence[StoreIn
 def _minor_delta(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     files = _files(facts, action)
     size = sum(file.file_bytes for file in files)
-    read = Item(f"{_count(len(files), 'REDO file')} of {rowsets_text(action.rowset_ids)}", size)
-    return Plan(action, (read,), (Item(f"a REDO file of {rowsets_text(action.rowset_ids)}", size, "about"),), (read,))
+    read = PlanItem(f"{_count(len(files), 'REDO file')} of {rowsets_text(action.rowset_ids)}", size)
+    return Plan(action, (read,), (PlanItem(f"a REDO file of {rowsets_text(action.rowset_ids)}", size, "about"),),
+                (read,))
 
 
 def _major_delta(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     where = rowsets_text(action.rowset_ids)
     base_bytes = sum(deltas.column_bytes.get(column, 0) for deltas in _deltas(facts, action)
                      for column in action.column_ids)
-    base = Item(f"{_count(len(action.column_ids), 'column')} of {where}", base_bytes)
-    redos = Item(f"{_count(len(action.block_ids), 'REDO file')} of {where}",
+    base = PlanItem(f"{_count(len(action.column_ids), 'column')} of {where}", base_bytes)
+    redos = PlanItem(f"{_count(len(action.block_ids), 'REDO file')} of {where}",
                  sum(file.file_bytes for file in _files(facts, action)))
-    written = (Item(base.what, base_bytes, "about"), Item("UNDO and remaining REDO deltas", redos.bytes, "about"))
+    written = (PlanItem(base.what, base_bytes, "about"),
+               PlanItem("UNDO and remaining REDO deltas", redos.bytes, "about"))
     return Plan(action, (base, redos), written, (base, redos))
 
 
@@ -167,10 +170,10 @@ def _merge(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     for rowset_id in action.rowset_ids:
         rowset = facts.rowset(rowset_id)
         data_bytes = 0 if rowset is None else rowset.data_bytes
-        read.append(Item(f"columns and deltas of rowset {rowset_id}", data_bytes))
-        removed.append(Item(f"rowset {rowset_id}", disk_bytes_of(facts, rowset_id)))
+        read.append(PlanItem(f"columns and deltas of rowset {rowset_id}", data_bytes))
+        removed.append(PlanItem(f"rowset {rowset_id}", disk_bytes_of(facts, rowset_id)))
     count = rowset_count_of(sum(item.bytes for item in read), policy.compaction.within(facts.work))
-    written = Item(f"{_count(count, 'rowset')} without overlap", sum(item.bytes for item in removed), "about")
+    written = PlanItem(f"{_count(count, 'rowset')} without overlap", sum(item.bytes for item in removed), "about")
     plan = _without_stores(facts, action, [s for s in facts.stores if s.rowset_id in action.rowset_ids], written)
     return replace(plan, reads=tuple(read), removes=tuple(removed))
 
@@ -180,25 +183,25 @@ def _undo_gc(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     removed = []
     for deltas in _deltas(facts, action):
         files = [file for file in deltas.undos if file.block_id in action.block_ids]
-        removed.append(Item(f"{_count(len(files), 'UNDO file')} of rowset {deltas.rowset_id}",
+        removed.append(PlanItem(f"{_count(len(files), 'UNDO file')} of rowset {deltas.rowset_id}",
                             sum(file.file_bytes for file in files)))
     return Plan(action, removes=tuple(removed))
 
 
 def _rowset_gc(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     """Return the plan of a deleted rowset GC, which also drops the rowset's DeltaMemStore and its log anchor."""
-    removed = tuple(Item(f"rowset {rowset_id}", disk_bytes_of(facts, rowset_id)) for rowset_id in action.rowset_ids)
+    removed = tuple(PlanItem(f"rowset {rowset_id}", disk_bytes_of(facts, rowset_id)) for rowset_id in action.rowset_ids)
     plan = _without_stores(facts, action, [s for s in facts.stores if s.rowset_id in action.rowset_ids])
     return replace(plan, removes=removed)
 
 
 def _block_gc(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
-    return Plan(action, removes=(Item("orphaned blocks", facts.orphaned_bytes),))
+    return Plan(action, removes=(PlanItem("orphaned blocks", facts.orphaned_bytes),))
 
 
 def _log_gc(facts: TabletFacts, action: Action, policy: Policy) -> Plan:
     lowest = facts.anchors[0] if facts.anchors else None
-    segments = Item(f"{_count(facts.log.collectable_count, 'segment')} of the log", facts.log.collectable_bytes)
+    segments = PlanItem(f"{_count(facts.log.collectable_count, 'segment')} of the log", facts.log.collectable_bytes)
     return Plan(action, removes=(segments,), held_by=lowest)
 
 

@@ -46,10 +46,10 @@ from kudu_storage.tablet.maintenance.delta_policy import (
 )
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, StoreInMemory, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import (
-    Candidate,
     Kind,
     MaintenancePolicy,
     Reason,
+    ScoredOp,
     StoreFacts,
     choose,
     flush_gain,
@@ -113,7 +113,7 @@ class Option:
     """A possible action, with its scores."""
 
     action: Action
-    candidate: Candidate
+    candidate: ScoredOp
 
     def to_json(self) -> dict[str, Any]:
         candidate = self.candidate
@@ -187,7 +187,7 @@ def _with_priority(option: Option, priority: int) -> Option:
 def _option(facts: TabletFacts, kind: Kind, target: str, *, rowset_ids: Sequence[int] = (),
             block_ids: Sequence[int] = (), column_ids: Sequence[int] = (), **scores: Any) -> Option:
     return Option(Action(kind, facts.tablet_id, target, tuple(rowset_ids), tuple(block_ids), tuple(column_ids)),
-                  Candidate(kind, facts.tablet_id, target, **scores))
+                  ScoredOp(kind, facts.tablet_id, target, **scores))
 
 
 def rowsets_text(rowset_ids: Sequence[int]) -> str:

@@ -39,7 +39,7 @@ class Placed:
 
 
 @struct(frozen=True)
-class Layout:
+class RowSetLayout:
     """All rowsets, and their average height, weighted by data."""
 
     placed: tuple[Placed, ...]      # by min key
@@ -79,7 +79,7 @@ def stretches(rowsets: Iterable[RowSetFacts], cuts: Iterable[bytes] = ()) -> Ite
         yield low, high, size, len(active)
 
 
-def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:
+def lay_out(rowsets: Iterable[RowSetFacts]) -> RowSetLayout:
     """Compute the rowsets' positions by sweeping over their bounds."""
     ordered = sorted(rowsets, key=lambda r: (r.min_key, r.max_key, r.id))
     position = {ordered[0].min_key: 0.0} if ordered else {}
@@ -89,7 +89,7 @@ def lay_out(rowsets: Iterable[RowSetFacts]) -> Layout:
         total += width
         position[high] = total
     scale = 1 / total if total else 0.0
-    return Layout(tuple(Placed(r, position[r.min_key] * scale, position[r.max_key] * scale) for r in ordered),
+    return RowSetLayout(tuple(Placed(r, position[r.min_key] * scale, position[r.max_key] * scale) for r in ordered),
                   height_sum * scale)
 
 

@@ -18,7 +18,7 @@ from kudu_storage.tablet.maintenance import cancellation
 CHUNK_BYTES: Final = 4 * MIB
 
 
-class Chunk(NamedTuple):
+class ScratchChunk(NamedTuple):
     block_id: int
     sizes: list[int]
     checksums: list[int]
@@ -33,7 +33,7 @@ class Scratch:
         self._block_ids: list[int] = []
         self._untaken_count = 0
 
-    def put(self, parts: Sequence[bytes]) -> Chunk:
+    def put(self, parts: Sequence[bytes]) -> ScratchChunk:
         """Write byte strings, to be taken once. Raises NoSpace, DirectoryFailed or DiskError."""
         cancellation.check()
         with self._blocks.transaction(self._blocks.renewed_group(self._group)) as transaction:
@@ -42,9 +42,9 @@ class Scratch:
                 block.append(part)
             self._block_ids += transaction.commit()
         self._untaken_count += 1
-        return Chunk(block.id, list(map(len, parts)), list(map(zlib.crc32, parts)))
+        return ScratchChunk(block.id, list(map(len, parts)), list(map(zlib.crc32, parts)))
 
-    def take(self, chunk: Chunk) -> list[bytes]:
+    def take(self, chunk: ScratchChunk) -> list[bytes]:
         """Read a chunk's byte strings. Raises DirectoryFailed or DiskError."""
         with self._blocks.open_block(chunk.block_id) as block:
             parts = [block.read(first, end - first) for first, end in pairwise([0, *accumulate(chunk.sizes)])]

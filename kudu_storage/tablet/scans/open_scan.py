@@ -1,6 +1,6 @@
 """A scan with a fixed view and snapshot. It can be read from the start repeatedly, and returns the same rows.
 
-H1  The view and snapshot are held until close(), and by each Reading until it ends, so their files are not deleted.
+H1  The view and snapshot are held until close(), and by each ScanReading until it ends, so their files are not deleted.
 """
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
-from kudu_storage.tablet.scans.scan_cursor import Reading
+from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.view import View
@@ -102,9 +102,9 @@ class OpenScan:
                           lower=plan.lower, upper=plan.upper,
                           deleted_column=None if self._since is None else DELETED_COLUMN)
 
-    def reading(self, *, outlives_close: bool = False) -> Reading:
+    def reading(self, *, outlives_close: bool = False) -> ScanReading:
         """Start a pass over all rows."""
-        return Reading(self._blocks(self._scan(self._wanted), outlives_close))
+        return ScanReading(self._blocks(self._scan(self._wanted), outlives_close))
 
     def ranked(self, rankings: Sequence[Ranking]) -> Iterator[ColumnBlock]:
         """Yield the rows of the rankings, and perhaps others. The scan must have no limit."""
@@ -132,8 +132,8 @@ class OpenScan:
         return sum(len(block) for block in self._blocks(self._scan(few), False))
 
     # -- places in it, of ordered scans --------------------------------------------------------------------------------
-    def last_key(self, reading: Reading | None) -> bytes | None:
-        """Return the encoded key of the last row that a Reading returned."""
+    def last_key(self, reading: ScanReading | None) -> bytes | None:
+        """Return the encoded key of the last row that a ScanReading returned."""
         last = None if reading is None else reading.last_row
         if reading is None or last is None:
             return self._wanted.after

@@ -24,7 +24,7 @@ GROUP_BLOCKS = 16
 GROUP_BYTES = 1 << 20
 
 
-class Channel:
+class BlockQueue:
     """A queue of blocks from several threads to one consumer, with a capacity of `room` groups."""
 
     def __init__(self, room: int, producers: int) -> None:
@@ -128,7 +128,7 @@ def in_any_order(sources: Sequence[Source], threads: int) -> Iterator[ColumnBloc
         for source in sources:
             yield from source()
         return
-    channel = Channel(count * ROOM_GROUPS, count)
+    channel = BlockQueue(count * ROOM_GROUPS, count)
     turns = _WorkQueue(sources)
     workers: list[Thread] = []
     try:
@@ -152,7 +152,7 @@ class ReadAhead:
         self._threads = min(threads, len(sources))
         self._lock = _thread.RLock()
         self._next = 0                                          # under the lock: the next source that no thread has
-        self._channels: dict[int, Channel | None] = {}          # under it: those begun; None: by the taker
+        self._channels: dict[int, BlockQueue | None] = {}          # under it: those begun; None: by the taker
         self._closed = False
         self._workers: list[Thread] = []
 
@@ -168,13 +168,13 @@ class ReadAhead:
             number, channel = turn
             channel.fill(iter((self._sources[number],)))
 
-    def _claim(self) -> tuple[int, Channel] | None:
+    def _claim(self) -> tuple[int, BlockQueue] | None:
         with self._lock:
             while self._next in self._channels:
                 self._next += 1
             if self._closed or self._next == len(self._sources):
                 return None
-            channel = self._channels[self._next] = Channel(ROOM_GROUPS, 1)
+            channel = self._channels[self._next] = BlockQueue(ROOM_GROUPS, 1)
             return self._next, channel
 
     def _blocks(self, number: int) -> Iterator[ColumnBlock]:

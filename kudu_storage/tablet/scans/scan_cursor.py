@@ -18,7 +18,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 
 
-class Reading:
+class ScanReading:
     """One pass over `blocks`, none of which is empty."""
 
     def __init__(self, blocks: Iterator[ColumnBlock]) -> None:
@@ -39,7 +39,7 @@ class Reading:
         """Whether nothing is left for another reader."""
         return self._claimed or (self._at_end and not self._ahead)
 
-    def claim(self) -> Reading:
+    def claim(self) -> ScanReading:
         """Give the remaining rows to the caller exclusively."""
         self._claimed = True
         return self
@@ -135,9 +135,9 @@ class Reading:
         last = self.last_row
         return 0 if last is None else self._before + last[1] + 1
 
-    def stopped(self) -> Reading:
+    def stopped(self) -> ScanReading:
         """Return a copy at the same position that does not hold the stores."""
-        place = Reading(iter(()))
+        place = ScanReading(iter(()))
         place._block, place._rows, place._before = self._block, self._rows, self._before
         place._stopped_by = self._stopped_by
         return place

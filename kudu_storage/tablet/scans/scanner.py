@@ -35,7 +35,7 @@ from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted
-from kudu_storage.tablet.scans.scan_cursor import Reading
+from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.view import View
@@ -74,7 +74,7 @@ class ScanOpener(Protocol):
         """Return a snapshot time that shows the same rows as `latest`, but stays above the history mark for longer."""
 
 
-class ScanSettings:
+class ScanBuilder:
     """The settings that the blocking scanner and the one for asyncio share. Each setter returns the scanner."""
 
     def __init__(self, opener: ScanOpener, timeout: Duration | None) -> None:
@@ -259,7 +259,7 @@ class ScanSettings:
         return self.schema
 
 
-class Scanner(ScanSettings, ScanReads):
+class Scanner(ScanBuilder, ScanReads):
     """A scan of one tablet. Configure it, then call `open()`, which fixes its snapshot.
 
     The first read opens it too. Iteration and the methods that return all rows give the same rows each time, whereas
@@ -270,8 +270,8 @@ class Scanner(ScanSettings, ScanReads):
     def __init__(self, opener: ScanOpener, timeout: Duration | None = None) -> None:
         super().__init__(opener, timeout)
         self._scan: OpenScan | None = None
-        self._passage: Reading | None = None            # of has_more_rows() and next_batch()
-        self._reading_in_use: Reading | None = None     # the one that handed out the last row
+        self._passage: ScanReading | None = None            # of has_more_rows() and next_batch()
+        self._reading_in_use: ScanReading | None = None     # the one that handed out the last row
         self._closed = False
 
     # -- reading -------------------------------------------------------------------------------------------------------
@@ -438,27 +438,27 @@ class Scanner(ScanSettings, ScanReads):
         self._release()
 
     # -- readings (S2) -------------------------------------------------------------------------------------------------
-    def _batches(self) -> Reading:
-        """Return the Reading that successive next_batch() calls share, starting it if necessary."""
+    def _batches(self) -> ScanReading:
+        """Return the ScanReading that successive next_batch() calls share, starting it if necessary."""
         scan = self._opened()
         if self._passage is None:
             self._passage = scan.reading()
         return self._passage
 
-    def _rest(self) -> Reading | None:
-        """Return the Reading that next_batch() began, or None. Raises InvalidArgument if it has no rows left."""
+    def _rest(self) -> ScanReading | None:
+        """Return the ScanReading that next_batch() began, or None. Raises InvalidArgument if it has no rows left."""
         if self._passage is not None and self._passage.over:
             raise InvalidArgument("all batches of this scan were already read",
                                   advice="open() again to restart the scan at the same snapshot")
         return self._passage
 
-    def _whole(self) -> Reading:
-        """Return a Reading for the caller's exclusive use: of all rows, or of those that next_batch() left."""
+    def _whole(self) -> ScanReading:
+        """Return a ScanReading for the caller's exclusive use: of all rows, or of those that next_batch() left."""
         scan, rest = self._opened(), self._rest()
         return scan.reading() if rest is None else rest.claim()
 
-    def _streamed(self, reading: Reading) -> Iterator[ColumnBlock]:
-        """Yield the blocks, claiming the Reading only at the first one.
+    def _streamed(self, reading: ScanReading) -> Iterator[ColumnBlock]:
+        """Yield the blocks, claiming the ScanReading only at the first one.
 
         Some Arrow consumers open a stream just for its schema, and then open another.
         """
@@ -468,13 +468,13 @@ class Scanner(ScanSettings, ScanReads):
         while (block := self._next_block(reading)) is not None:
             yield block
 
-    def _next_block(self, reading: Reading) -> ColumnBlock | None:
+    def _next_block(self, reading: ScanReading) -> ColumnBlock | None:
         block = reading.take()
         if block is not None and not self._closed:
             self._reading_in_use = reading
         return block
 
-    def _next_in_loop(self, reading: Reading) -> ColumnBlock | None:
+    def _next_in_loop(self, reading: ScanReading) -> ColumnBlock | None:
         if (block := self._next_block(reading)) is not None:
             reading.looped_by = threading.get_ident()
         return block
@@ -483,7 +483,7 @@ class Scanner(ScanSettings, ScanReads):
     def _is_loop_stopped(self) -> bool:
         return self._reading_in_use is not None and self._reading_in_use.is_loop_stopped
 
-    def _hand_out(self, reading: Reading) -> None:
+    def _hand_out(self, reading: ScanReading) -> None:
         """Mark all peeked blocks as returned to the caller."""
         reading.take_all()
         self._reading_in_use = reading

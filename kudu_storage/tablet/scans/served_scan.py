@@ -67,7 +67,7 @@ _READERS_MAX: Final = 1024      # that are kept: making one takes longer than re
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Projection:
+class ScanColumns:
     """The columns of a scan.
 
     Attributes:
@@ -83,7 +83,7 @@ class Projection:
     key_places: Sequence[int]
 
 
-class Selection(NamedTuple):
+class RowFilter(NamedTuple):
     """The rows of a scan: the first `limit` that pass the predicates and have encoded keys in [lower, upper).
 
     `keys` is set if the rows with these encoded keys, which ascend, are all that the client needs. A `descending`
@@ -100,12 +100,12 @@ class Selection(NamedTuple):
 
 
 def sorted_keys(view: View, keys: Iterable[tuple[bytes, ...]]) -> list[bytes]:
-    """Return `Selection.keys` for keys that are given as raw cells."""
+    """Return `RowFilter.keys` for keys that are given as raw cells."""
     return sorted(set(map(KeyEncoder(view.layout).encode_cells, keys)))
 
 
 @dataclass(slots=True)
-class Batch:
+class ScanBatch:
     """The result of one RPC: `rows` and, if they are ordered, `last_key`; or `row_count` and `checksum`."""
 
     has_more: bool = False
@@ -120,7 +120,7 @@ class Batch:
     cpu_system_ns: int = 0
 
 
-class ReadPoint(NamedTuple):
+class ScanPoint(NamedTuple):
     """The snapshot and view that a scan reads. `since` is the start of a diff scan."""
 
     view: View
@@ -128,7 +128,7 @@ class ReadPoint(NamedTuple):
     since: Snapshot | None
 
     @classmethod
-    def of(cls, rows: TabletRows, at: int | None, since: int | None) -> ReadPoint:
+    def of(cls, rows: TabletRows, at: int | None, since: int | None) -> ScanPoint:
         """Take a read point at hybrid time `at`, or of all applied operations. Raises InvalidArgument below the history
         mark.
         """
@@ -140,7 +140,7 @@ class ReadPoint(NamedTuple):
 
 
 @lru_cache(_READERS_MAX)
-def _reader(layout: RowLayout, projection: Projection, waits: bool) -> BlockReader | None:
+def _reader(layout: RowLayout, projection: ScanColumns, waits: bool) -> BlockReader | None:
     """Return a block reader for the projection, or None if it has virtual columns."""
     return BlockReader(layout, projection.names, waits=waits) if projection.schema is layout.schema else None
 
@@ -192,14 +192,14 @@ class ShortReader:
 
 
 @lru_cache(_READERS_MAX)
-def _short_reader(layout: RowLayout, projection: Projection, form: Form, waits: bool,
+def _short_reader(layout: RowLayout, projection: ScanColumns, form: Form, waits: bool,
                   thread: int) -> ShortReader | None:
     """Return the reader of the thread with this identifier, or None if the projection has virtual columns."""
     reader = _reader(layout, projection, waits)
     return None if reader is None else ShortReader(reader, projection.places, form, waits)
 
 
-def short_plan(layout: RowLayout, projection: Projection, form: Form, *, reads_resident: bool) -> ShortPlan | None:
+def short_plan(layout: RowLayout, projection: ScanColumns, form: Form, *, reads_resident: bool) -> ShortPlan | None:
     """Return the plan for the calling thread's ShortScans, or None if the projection has virtual columns."""
     if (reader := _short_reader(layout, projection, form, False, threading.get_ident())) is None:
         return None
@@ -207,7 +207,7 @@ def short_plan(layout: RowLayout, projection: Projection, form: Form, *, reads_r
                      reads_resident=reads_resident)
 
 
-def _short_range(point: ReadPoint, projection: Projection, selection: Selection) -> ShortRange | None:
+def _short_range(point: ScanPoint, projection: ScanColumns, selection: RowFilter) -> ShortRange | None:
     """Return the selection as a range of keys, if it is no more than that and may be short."""
     if projection.key_places or point.since is not None:
         return None
@@ -222,8 +222,8 @@ def _short_range(point: ReadPoint, projection: Projection, selection: Selection)
     return short_range(lower, upper, selection.limit)
 
 
-def only_batch(point: ReadPoint, projection: Projection, selection: Selection, form: Form, size_bytes: int, *,
-               waits: bool = False, reads_resident: bool = False) -> Batch | None:
+def only_batch(point: ScanPoint, projection: ScanColumns, selection: RowFilter, form: Form, size_bytes: int, *,
+               waits: bool = False, reads_resident: bool = False) -> ScanBatch | None:
     """Serve a scan of a few rows in one response of at most `size_bytes`, or return None.
 
     Without `waits`, it reads only MemRowSets and cached blocks, and with `reads_resident` also a few blocks that are
@@ -241,10 +241,11 @@ def only_batch(point: ReadPoint, projection: Projection, selection: Selection, f
     has_last_key = rows.row_count and projection.key_places
     last_key = _key_of(projection, blocks[0], rows.row_count - 1) if has_last_key else None
     hit_bytes, miss_bytes = thread_reads()
-    return Batch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0], cache_miss_bytes=miss_bytes - reads[1])
+    return ScanBatch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0],
+                     cache_miss_bytes=miss_bytes - reads[1])
 
 
-def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:
+def _key_of(projection: ScanColumns, block: ColumnBlock, row: int) -> bytes:
     """Return the encoded key of a row of an ordered scan."""
     cells, places = block.cells(row), projection.key_places
     return b"".join(encode_key_cell(column, cells[place] or b"", is_last=place == places[-1])
@@ -254,7 +255,7 @@ def _key_of(projection: Projection, block: ColumnBlock, row: int) -> bytes:
 class _KeyScan:
     """Stands in for a TabletScan when a scan has a list of keys (V3)."""
 
-    def __init__(self, reader: BlockReader, point: ReadPoint, keys: list[bytes]) -> None:
+    def __init__(self, reader: BlockReader, point: ScanPoint, keys: list[bytes]) -> None:
         self.schema, self._reader, self._point, self._keys = reader.schema, reader, point, keys
 
     def open_files(self) -> None:
@@ -270,7 +271,7 @@ class _KeyScan:
             yield block
 
 
-def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may_cache: bool,
+def _scan_of(point: ScanPoint, projection: ScanColumns, selection: RowFilter, may_cache: bool,
              holdings: Holdings) -> TabletScan | DescendingScan | RankedScan | _KeyScan:
     view = point.view
     if selection.keys is not None and may_cache and (reader := _reader(view.layout, projection, True)) is not None:
@@ -290,9 +291,9 @@ def _scan_of(point: ReadPoint, projection: Projection, selection: Selection, may
 class ServedScan:
     """The server-side state of one scan. With `cache_blocks`, the blocks that it reads from files are cached."""
 
-    def __init__(self, point: ReadPoint, projection: Projection, selection: Selection, form: Form, *,
+    def __init__(self, point: ScanPoint, projection: ScanColumns, selection: RowFilter, form: Form, *,
                  cache_blocks: bool = True) -> None:
-        self._point: ReadPoint | None = point       # None after the last batch (V2)
+        self._point: ScanPoint | None = point       # None after the last batch (V2)
         self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
         self._responses: RowwiseResponses | ColumnarResponses | Checksums | None = None  # until it is planned (V4)
@@ -310,11 +311,11 @@ class ServedScan:
         if (point := self._point) is not None:
             _scan_of(point, self._projection, self._selection, self._cache_blocks, {}).open_files()
 
-    def at_once(self, size_bytes: int) -> Batch | None:
+    def at_once(self, size_bytes: int) -> ScanBatch | None:
         """Return the scan's only batch if that needs no file, or else None. Raises as next() does."""
         return self._only_batch(size_bytes, waits=False)
 
-    def next(self, size_bytes: int, rows_min: int, budget_s: float) -> Batch:
+    def next(self, size_bytes: int, rows_min: int, budget_s: float) -> ScanBatch:
         """Return the next batch. With neither a size nor `rows_min`, it only finds out whether rows are left.
 
         Raises CorruptionError, DiskError, NoSuchBlock, MemoryError.
@@ -334,7 +335,7 @@ class ServedScan:
         batch.cpu_system_ns = int((usage_now.ru_stime - usage.ru_stime) * 1e9)
         return batch
 
-    def _only_batch(self, size_bytes: int, *, waits: bool) -> Batch | None:
+    def _only_batch(self, size_bytes: int, *, waits: bool) -> ScanBatch | None:
         if self._point is None or self._responses is not None or self._form == "checksum" or not size_bytes:
             return None
         batch = only_batch(self._point, self._projection, self._selection, self._form, size_bytes, waits=waits)
@@ -355,10 +356,10 @@ class ServedScan:
             return ColumnarResponses(blocks, places=places, shares=True)
         return RowwiseResponses(blocks, places=places, pad_unixtime=self._form == "padded")
 
-    def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> Batch:
+    def _next_of_plan(self, size_bytes: int, rows_min: int, deadline: float) -> ScanBatch:
         if self._responses is None:
             self._responses = self._planned()
-        batch, responses, wants_rows = Batch(), self._responses, bool(size_bytes or rows_min)
+        batch, responses, wants_rows = ScanBatch(), self._responses, bool(size_bytes or rows_min)
         if not isinstance(responses, Checksums):
             batch.rows = responses.next(size_bytes, rows_max=None if wants_rows else 0, rows_min=rows_min,
                                         deadline=deadline)

@@ -30,7 +30,7 @@ class Maintained(Protocol):
         """
 
 
-class Clock(Protocol):
+class SchedulerClock(Protocol):
     """A monotonic clock in seconds, with a way to wait."""
 
     def now(self) -> float: ...

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, Literal, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
@@ -51,7 +51,7 @@ class RowSetVersions(Protocol):
 
 
 @struct(frozen=True)
-class Age:
+class HistoryAge:
     """How long replaced versions are kept. `seconds` is None if unknown, and negative for forever."""
 
     seconds: int | None = None
@@ -63,15 +63,15 @@ class Age:
         return FOR_EVER if self.seconds is None else self.seconds
 
 
-@dataclass(frozen=True, slots=True)
-class History:
+@struct(frozen=True)
+class KeptHistory:
     """The hybrid time from which snapshots are complete; 0 if all are."""
 
     mark: int = 0
-    age: Age = Age()
+    age: HistoryAge = HistoryAge()
     is_recorded: bool = False       # the mark is the superblock's
 
-    def at_least(self, recorded_mark: int) -> History:
+    def at_least(self, recorded_mark: int) -> KeptHistory:
         """Return the history with a superblock's mark, if that is higher (H4)."""
         return replace(self, mark=recorded_mark, is_recorded=True) if recorded_mark > self.mark else self
 

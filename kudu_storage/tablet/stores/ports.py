@@ -18,7 +18,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.rows import TabletRows
 
 
-class Token(Protocol):
+class LogToken(Protocol):
     """Tracks the append of one operation to the log."""
 
     @property
@@ -56,14 +56,14 @@ class LogSink(Protocol):
 
     def next_index(self) -> int: ...
 
-    def replicate(self, message: bytes) -> Token | None:
+    def replicate(self, message: bytes) -> LogToken | None:
         """Queue a ReplicateMsg. Returns None if its index is no longer the next one, because earlier appends failed.
 
         Raises LogBackpressure (nothing was queued), LogPoisoned, LogClosed.
         """
 
     def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
-                        timestamp: int, after: Token | None = None) -> Token | None:
+                        timestamp: int, after: LogToken | None = None) -> LogToken | None:
         """Like replicate(), for a write request with these operations. `schema` is the client's, serialised.
 
         Raises NoSpace if the earlier operation `after` was lost, so that nothing is queued after the gap.
@@ -128,7 +128,7 @@ class LogOwner(Protocol):
         """As LogSink.collect(), after move_anchors()."""
 
 
-class MemoryBudget(Protocol):
+class WriteBudget(Protocol):
     """The memory budget, as a tablet's writers see it. Called without any of the tablet's locks."""
 
     def report_usage(self, memory_bytes: int, log_bytes: int) -> None:

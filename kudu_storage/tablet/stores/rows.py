@@ -34,7 +34,7 @@ from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
-from kudu_storage.tablet.stores.history import History, mark_by_age
+from kudu_storage.tablet.stores.history import KeptHistory, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.lineage import Lineage, TermStart
 from kudu_storage.tablet.stores.metadata import SchemaChange
@@ -98,7 +98,7 @@ class TabletRows:
     """
 
     def __init__(self, tablet_id: str, view: View, *, applied: int = 0, applied_index: int = 0,
-                 needs_log_from: int | None = None, history_seconds: int = -1, history: History | None = None,
+                 needs_log_from: int | None = None, history_seconds: int = -1, history: KeptHistory | None = None,
                  limits: RowLimits | None = None, is_fixed: bool = False, is_numbered: bool = False,
                  auto_counter: int = 0, clock: Callable[[], int] | None = None,
                  lineage: Lineage | None = None) -> None:
@@ -116,7 +116,7 @@ class TabletRows:
         self.applied_index = applied_index
         self._needs_log_from = needs_log_from           # under `applying`
         self._history_seconds = history_seconds
-        self._history = History() if history is None else history
+        self._history = KeptHistory() if history is None else history
         self._history_mark = self._history.mark
         # A mark that was only inferred from the files is not stored: a later open may be told the age.
         self._mark_to_store = 0 if self._history.age.seconds is None else self._history_mark

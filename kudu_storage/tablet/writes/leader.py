@@ -10,7 +10,7 @@ from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells
-from kudu_storage.tablet.stores.ports import Token
+from kudu_storage.tablet.stores.ports import LogToken
 
 
 class WrittenRows(Protocol):
@@ -32,7 +32,7 @@ class SentBatch(Protocol):
     failures: list[FailedRow]
 
     @property
-    def token(self) -> Token: ...
+    def token(self) -> LogToken: ...
     @property
     def values(self) -> dict[int, Cells]: ...
     @property
@@ -48,7 +48,7 @@ class SentBatch(Protocol):
 _Sent = TypeVar("_Sent", bound=SentBatch)
 
 
-class Leader(Protocol[_Sent]):
+class BatchLeader(Protocol[_Sent]):
     """It takes back only the batches that it has returned itself."""
 
     @property
@@ -65,4 +65,4 @@ class Leader(Protocol[_Sent]):
     def settle(self, operation: _Sent) -> _Sent: ...
 
 
-AnyLeader = Leader[Any]
+AnyLeader = BatchLeader[Any]

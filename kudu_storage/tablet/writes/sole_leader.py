@@ -61,7 +61,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, version_column_id
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.tablet.stores.metadata import SchemaChange
-from kudu_storage.tablet.stores.ports import LogSink, MemoryBudget, Token
+from kudu_storage.tablet.stores.ports import LogSink, LogToken, WriteBudget
 from kudu_storage.tablet.stores.rows import Columns, TabletRows
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op, no_op_commit
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
@@ -94,7 +94,7 @@ class InFlight:
     op_id: OpId
     timestamp: int
     batch: RowBatch | None              # None: a NO_OP, or a schema change
-    token: Token
+    token: LogToken
     projection: Projection | None = None        # of a batch with other columns than the tablet's
     alteration: Alteration | None = None
     settled: bool = False
@@ -155,7 +155,7 @@ class SoleLeader:
         self._in_flight: deque[InFlight] = deque()
         self._anchored: dict[str, int] = {}             # by owner; under rows.applying
         self._term = 0                                  # 0: not leading yet
-        self._budget: MemoryBudget | None = None
+        self._budget: WriteBudget | None = None
         self._unreported_bytes = 0                      # appended since the last report to `budget`; under _order
         self._quiet: Pause | None = None                # under _order
         self._has_woken = False                         # whether writers waited for the last pause; under _order
@@ -213,7 +213,7 @@ class SoleLeader:
         return RowBatch(client, cell_bytes_max=cell_bytes_max)
 
     # -- the budget of memory ------------------------------------------------------------------------------------------
-    def set_budget(self, budget: MemoryBudget | None) -> None:
+    def set_budget(self, budget: WriteBudget | None) -> None:
         """Report the tablet's size to `budget` from now on, and let it delay writers when memory is short."""
         self._budget = budget
 
@@ -401,7 +401,7 @@ class SoleLeader:
             return
         self.wait(last, timeout)
 
-    def _append(self, queue: Callable[[OpId, int], Token | None], batch: RowBatch | None = None, *,
+    def _append(self, queue: Callable[[OpId, int], LogToken | None], batch: RowBatch | None = None, *,
                 projection: Projection | None = None, alteration: Alteration | None = None,
                 announce: Callable[[int, int, int], object] | None = None) -> InFlight:
         while True:

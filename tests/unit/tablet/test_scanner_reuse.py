@@ -12,7 +12,7 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.errors import BadChecksum, InvalidArgument, WrongType
-from kudu_storage.tablet.scans.scan_cursor import Reading
+from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.scanner import Scanner
 
 ROWS = 100
@@ -208,7 +208,7 @@ def test_a_failed_read_fails_again_and_keeps_its_rows(tablet: Tablet) -> None:
         yield from blocks[:2]
         raise BadChecksum("a block")
 
-    reading = Reading(corrupted())
+    reading = ScanReading(corrupted())
     assert reading.take() is blocks[0]
     with pytest.raises(BadChecksum):
         reading.peek_all()
@@ -225,7 +225,7 @@ def test_an_incomplete_read_after_a_signal_is_not_taken_for_complete(tablet: Tab
         yield blocks[0]
         raise KeyboardInterrupt
 
-    reading = Reading(interrupted())
+    reading = ScanReading(interrupted())
     reading.take()
     with pytest.raises(KeyboardInterrupt):
         reading.take()

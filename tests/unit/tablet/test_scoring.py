@@ -6,9 +6,9 @@ import pytest
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.op_scores import (
     MIB,
-    Candidate,
-    Decision,
     MaintenancePolicy,
+    OpChoice,
+    ScoredOp,
     StoreFacts,
     choose,
     flush_gain,
@@ -16,25 +16,25 @@ from kudu_storage.tablet.maintenance.op_scores import (
 )
 
 POLICY = MaintenancePolicy()
-GC = Candidate("log_gc", "t1", log_bytes=8 * MIB, low_io=True)
-YOUNG = Candidate("flush_memrowset", "t1", "memrowset 4", log_bytes=100 * MIB, memory_bytes=900 * MIB, gain=0.5)
-OLD = Candidate("flush_deltas", "t2", "store 7/3", log_bytes=2000 * MIB, memory_bytes=MIB, gain=0.1)
-MERGE = Candidate("merge", "t1", gain=0.9)
-UNDOS = Candidate("undo_gc", "t3", disk_bytes=50 * MIB)
+GC = ScoredOp("log_gc", "t1", log_bytes=8 * MIB, low_io=True)
+YOUNG = ScoredOp("flush_memrowset", "t1", "memrowset 4", log_bytes=100 * MIB, memory_bytes=900 * MIB, gain=0.5)
+OLD = ScoredOp("flush_deltas", "t2", "store 7/3", log_bytes=2000 * MIB, memory_bytes=MIB, gain=0.1)
+MERGE = ScoredOp("merge", "t1", gain=0.9)
+UNDOS = ScoredOp("undo_gc", "t3", disk_bytes=50 * MIB)
 
 
 def never() -> float:
     raise AssertionError("no dice were needed")
 
 
-def chosen(*candidates: Candidate, pressure: bool = False, policy: MaintenancePolicy = POLICY,
-           dice: float | None = None) -> Decision | None:
+def chosen(*candidates: ScoredOp, pressure: bool = False, policy: MaintenancePolicy = POLICY,
+           dice: float | None = None) -> OpChoice | None:
     return choose(candidates, policy, memory_pressure=pressure, dice=never if dice is None else lambda: dice)
 
 
 def test_nothing_is_chosen_without_a_worthwhile_candidate() -> None:
     assert chosen() is None
-    assert chosen(Candidate("merge", "t1"), Candidate("log_gc", "t1", low_io=True)) is None
+    assert chosen(ScoredOp("merge", "t1"), ScoredOp("log_gc", "t1", low_io=True)) is None
 
 
 @pytest.mark.parametrize(("candidates", "pressure", "dice", "winner", "reason"), [
@@ -46,8 +46,8 @@ def test_nothing_is_chosen_without_a_worthwhile_candidate() -> None:
     ((MERGE, YOUNG), False, None, MERGE, "gain"),
     ((UNDOS,), False, None, UNDOS, "disk"),
 ])
-def test_reasons_for_maintenance_are_ranked_by_priority(candidates: tuple[Candidate, ...], pressure: bool,
-                                                        dice: float | None, winner: Candidate, reason: str) -> None:
+def test_reasons_for_maintenance_are_ranked_by_priority(candidates: tuple[ScoredOp, ...], pressure: bool,
+                                                        dice: float | None, winner: ScoredOp, reason: str) -> None:
     decision = chosen(*candidates, pressure=pressure, dice=dice)
     assert decision is not None
     assert (decision.candidate, decision.reason) == (winner, reason)
@@ -90,7 +90,7 @@ def test_invalid_policies_are_refused(wrong: dict[str, float]) -> None:
 
 
 def test_among_equal_scores_the_store_that_anchors_most_log_wins() -> None:
-    rows = Candidate("flush_memrowset", "t1", "memrowset 4", log_bytes=10, memory_bytes=900, gain=1.0)
-    changes = Candidate("flush_deltas", "t1", "store 7/3", log_bytes=20, memory_bytes=1, gain=1.0)
+    rows = ScoredOp("flush_memrowset", "t1", "memrowset 4", log_bytes=10, memory_bytes=900, gain=1.0)
+    changes = ScoredOp("flush_deltas", "t1", "store 7/3", log_bytes=20, memory_bytes=1, gain=1.0)
     decision = chosen(rows, changes)
     assert decision is not None and decision.candidate is changes

@@ -19,7 +19,7 @@ from support.waiting import WAIT_S, in_loop, wait_until
 
 from kudu_storage import AsyncTablet, Log, Tablet
 from kudu_storage._native.wal import shared_writer
-from kudu_storage.embedded.shared.owner import Owner
+from kudu_storage.embedded.shared.owner import DirectoryOwner
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, LogClosed, RequestWithdrawn, TabletClosed, WaitTimeout
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
@@ -299,5 +299,5 @@ def test_an_open_fails_if_the_owner_listens_out_of_its_reach(guest, monkeypatch)
 @simulated
 def test_an_open_waits_for_an_owner_that_is_still_opening_the_files(tmp_path):
     Tablet.create(tmp_path, people_schema()).close()
-    with contextlib.closing(Owner.elect(str(tmp_path), TabletService)), pytest.raises(WaitTimeout):
+    with contextlib.closing(DirectoryOwner.elect(str(tmp_path), TabletService)), pytest.raises(WaitTimeout):
         Tablet.open(tmp_path, shared=True, timeout=8)

@@ -90,7 +90,7 @@ def test_a_write_takes_effect_once_whenever_its_owner_is_killed(tmp_path, start,
                 send_numbers(*arguments)
             if step != "written":
                 die()
-            connection.Connection.send = die
+            connection.UnixConnection.send = die
 
         send_numbers, connection.send_numbers = connection.send_numbers, announce
         with SharedTabletUser(tmp_path).opened:
