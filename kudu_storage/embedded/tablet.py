@@ -31,6 +31,7 @@ from kudu_storage.embedded.backends.options import (
     given_options,
     scrub_options,
 )
+from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.embedded.write_path import write_operations, write_record
@@ -708,8 +709,6 @@ def column_of(schema: Schema, column: str | int) -> Column:
 
 def _open_read_only(roots: ServerRoots, tablet_id: str | None, table_name: str | None, schema: Schema | None,
                     options: Options) -> TabletBackend:
-    from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend  # Other tablets start faster without it.
-
     if schema is not None:
         raise InvalidArgument("cannot create a table with read_only=True", path=str(roots.wal_root),
                               advice="open an existing table, or leave out read_only=True")

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
@@ -12,7 +12,6 @@ from kudu_storage.embedded.backends.options import (
     scrub_options,
 )
 from kudu_storage.embedded.backends.reading import InProcessBackend
-from kudu_storage.embedded.expiry.passes import Expiry
 from kudu_storage.embedded.expiry.thread import ExpiryThread
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import (
@@ -35,6 +34,9 @@ from kudu_storage.tablet.writes.open_transactions import abort_transactions, req
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import Log
+
+if TYPE_CHECKING:
+    from kudu_storage.embedded.expiry.passes import Expiry
 
 
 class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
@@ -135,6 +137,8 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
             column_id = ttl.column_in(self.schema).id
             assert column_id is not None
         if (expiry := self._expiry) is None:
+            from kudu_storage.embedded.expiry.passes import Expiry  # Other tablets start faster without it.
+
             expiry = Expiry(self.leader, column_id, ttl.seconds)
             if self._scheduler is not None:
                 self._expiry_thread = ExpiryThread(expiry, self.tablet_id)
@@ -156,8 +160,8 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
             return
         log = self.log._backend.writable()
         if (running := log.scrub) is None:
-            from kudu_storage.wal.scrub.store_scrub import start_scrub  # Other tablets start faster without these.
             from kudu_storage.scrub.tablets import tablet_listing
+            from kudu_storage.wal.scrub.store_scrub import start_scrub  # Other tablets start faster without these.
 
             start_scrub(log, wanted, tablet_listing(*self.holder.files))
         elif running.options != wanted:

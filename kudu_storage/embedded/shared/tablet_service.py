@@ -21,6 +21,7 @@ from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.backends.opening import create_local, open_local
 from kudu_storage.embedded.backends.options import check_options
 from kudu_storage.embedded.backends.which_tablet import check_same, choose, find
+from kudu_storage.embedded.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import UnixConnection

@@ -15,7 +15,6 @@ import contextlib
 import errno
 import os
 import random
-import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -167,7 +166,7 @@ class FileBlockManager(BlockStore):
             path = block_path(directory, block_id)
             if not block_id or os.path.exists(path):
                 continue
-            temporary = f"{path}{TEMPORARY_INFIX}.{secrets.token_hex(3)}"
+            temporary = f"{path}{TEMPORARY_INFIX}.{os.urandom(3).hex()}"
             try:
                 self._make_directories(os.path.dirname(path))
                 fd = self.directories.disk.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)

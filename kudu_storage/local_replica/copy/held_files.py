@@ -44,7 +44,6 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.anchors import Anchor
-from kudu_storage.wal.fill.acknowledged import former_end
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_inspection import verify_written
 from kudu_storage.wal.reader import Segment
@@ -278,6 +277,8 @@ class StoppedReplica:
 
     def vote_floor(self) -> OpId:
         """Return the former end of a log that was shortened (R17), or MINIMUM_OPID."""
+        from kudu_storage.wal.fill.acknowledged import former_end  # Embedded tablets start faster without it.
+
         return former_end(str(self._roots.tablet(self.tablet_id).wal_dir))
 
     def hold_files(self, owner: str) -> HeldFiles:

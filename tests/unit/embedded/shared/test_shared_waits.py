@@ -18,6 +18,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.fs import fs
+from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.shared.messages import NUMBERS
 from kudu_storage.errors import InvalidArgument, OutcomeUnknown, WaitTimeout
 
@@ -168,19 +169,20 @@ def test_a_timeout_ends_a_call_while_the_owner_is_stopped(guest, monkeypatch, na
 
 
 def test_a_lookup_is_not_confused_by_the_late_response_to_an_earlier_one(owner, guest, monkeypatch):
-    def get_slowly(tablet, key, **options):
+    def get_slowly(tablet, *arguments):
         time.sleep(pauses.pop() if pauses else 0)
-        return get(tablet, key, **options)
+        return get(tablet, *arguments)
 
     owner.insert_arrow(pa.table({"id": [2], "name": ["second"]}))
     get, pauses = LocalTabletBackend.get, [0, 0.011, 0.02, 0, 0.009] * 10
-    monkeypatch.setattr(Tablet, "get", get_slowly)
+    monkeypatch.setattr(LocalTabletBackend, "get", get_slowly)
     assert [guest.get(number % 3) for number in range(60)] == [None, (1, "first"), (2, "second")] * 20
 
 
 def test_an_owner_that_responds_decides_what_a_timeout_covers(owner, guest, monkeypatch):
     alter = LocalTabletBackend.alter
-    monkeypatch.setattr(Tablet, "alter", lambda *arguments, **options: time.sleep(10) or alter(*arguments, **options))
+    monkeypatch.setattr(LocalTabletBackend, "alter",
+                        lambda *arguments, **options: time.sleep(10) or alter(*arguments, **options))
     add_column(guest, 0.1)
     assert "age" in guest.schema.names
 
