@@ -67,7 +67,7 @@ class ReplayReport:
         for segment, ops in zip(self.segments, self.segment_ops, strict=True):
             entry = segment.to_json()
             if ops is not None:
-                entry["ops"] = {name: getattr(ops, name) for name in SegmentOps.__slots__}
+                entry["ops"] = {name: getattr(ops, name) for name in SegmentOps.__dataclass_fields__}
             segments.append(entry)
         return {
             "tablet_id": self.tablet_id, "table": self.table, "replica_uuid": self.replica_uuid,
