@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, Self
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
@@ -310,6 +311,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                  trace: TracebackType | None) -> None:
         self._backend.close(None if kind is None else kind.__name__)
 
+    @finalizer
     def __del__(self) -> None:
         """Do nothing, because the backend has the finalizer. A subclass's finalizer may call this one."""
 

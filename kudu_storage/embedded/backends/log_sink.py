@@ -136,9 +136,6 @@ class WalSink:
     def collect(self) -> int:
         return self.log.gc().bytes
 
-    def durable(self) -> OpId:
-        return self.log.durable
-
     def flush(self, timeout: float | None = None) -> None:
         self.log.flush(timeout)
 

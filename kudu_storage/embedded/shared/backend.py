@@ -33,7 +33,6 @@ from kudu_storage.embedded.shared.tablet_log import TabletLog
 from kudu_storage.embedded.shared.tablet_service import METHODS, TabletService
 from kudu_storage.errors import (
     KuduStorageError,
-    TabletClosed,
     Unsupported,
 )
 from kudu_storage.fs.files.key_providers import provider_of
@@ -79,8 +78,7 @@ class SharedTabletBackend(WritableTabletBackend):
                  cell_bytes_max: int, timeout_s: float | None) -> None:
         self.roots = roots
         self.path = str(roots.wal_root)
-        link = OwnerLink(directory, TabletService, arguments, TabletClosed)
-        self._membership = membership = ProcessLink(link, timeout_s)
+        self._membership = membership = ProcessLink(OwnerLink(directory, TabletService, arguments), timeout_s)
         self._finalizer = membership.close_when_dropped(self, functools.partial(_close_quietly, membership))
         self._log_options = log_options
         service = membership.local

@@ -28,7 +28,7 @@ from kudu_storage.embedded.shared.receiver import Receiver
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_text, transaction_text
 from kudu_storage.embedded.shared.waits import WaitWatch
-from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn
+from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn, TabletClosed
 from kudu_storage.former_names import logger_name
 
 _log = get_logger(logger_name(__name__))
@@ -45,15 +45,13 @@ class OwnerLink(Generic[_S]):
         heard_count: The number of messages that were received.
     """
 
-    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
-                 closed_error: type[KuduStorageError]) -> None:
+    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments) -> None:
         self.directory = directory
         self.local: _S | None = None
         self.description: tuple[Any, ...] | None = None
         self.heard_count = 0
         self.is_closed = False
         self.is_inherited = False
-        self._closed_error = closed_error
         self._election = OwnerElection(directory, service_type, arguments, self._receive, self.reconsider)
         self._ids = itertools.count(1)
         self._lock = _thread.RLock()        # Guards the attributes above, and those that follow.
@@ -74,7 +72,7 @@ class OwnerLink(Generic[_S]):
 
     def successor(self) -> OwnerLink[_S]:
         """Return another link to the same tablet, which connects at its first request."""
-        return OwnerLink(self.directory, self._election.service_type, self.arguments, self._closed_error)
+        return OwnerLink(self.directory, self._election.service_type, self.arguments)
 
     def for_child(self) -> OwnerLink[_S]:
         """Return a link that takes this one's place in a forked child."""
@@ -109,9 +107,9 @@ class OwnerLink(Generic[_S]):
 
     def closed_error(self) -> KuduStorageError:
         if self.is_inherited:
-            return self._closed_error("this object was created before a fork, and belongs to the parent process",
-                                      path=self.directory, advice="create it again in this process")
-        return self._closed_error(f"the {self._election.service_type.kind} is closed", path=self.directory)
+            return TabletClosed("this object was created before a fork, and belongs to the parent process",
+                               path=self.directory, advice="create it again in this process")
+        return TabletClosed("the tablet is closed", path=self.directory)
 
     # -- requests ------------------------------------------------------------------------------------------------------
     def submit(self, name: str, *arguments: object) -> GuestCall:

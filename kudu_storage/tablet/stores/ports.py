@@ -93,8 +93,6 @@ class LogSink(Protocol):
     def collect(self) -> int:
         """Run log GC, and return the bytes freed."""
 
-    def durable(self) -> OpId: ...
-
     def flush(self, timeout: float | None = None) -> None:
         """Wait until everything queued is acknowledged. Raises WaitTimeout, NoSpace, LogPoisoned, LogClosed."""
 
