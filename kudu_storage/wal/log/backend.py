@@ -245,7 +245,7 @@ class WritableBackend(FileBackend):
             self.archive.start()
         if self.options.auto_gc:
             self._start_auto_gc()
-        if (scrub := getattr(self.options, "scrub", None)) is not None:     # A pickle of 0.5.0 lacks the field.
+        if (scrub := self.options.scrub) is not None:
             try:
                 from kudu_storage.wal.scrub.store_scrub import start_scrub
 

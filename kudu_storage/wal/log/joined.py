@@ -284,7 +284,7 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
     writer = SharedWriter(
         files.path, header_before=before, header_after=after, durability=options.durability,
         interval_s=options.interval_s, queued_bytes_max=options.queued_bytes_max,
-        zero_ahead=getattr(options, "zero_ahead", True),        # A pickle of 0.5.0 lacks the field.
+        zero_ahead=options.zero_ahead,
         cache_bytes_max=options.cache_bytes_max, lock=directory.identity, truncations=Truncations(files.page),
         disk=files.disk, key=None if directory.key is None else directory.key.server_key)
     writer.share(files.page, files.writer_fd, Cell.PARTICIPANT_COUNT, files.participants.number)
