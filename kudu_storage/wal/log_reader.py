@@ -19,7 +19,7 @@ from kudu_storage._native.wal.lookup import LogLookup, Source
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.errors import Collected, DiskError, KuduStorageError, MissingOperations, NotYetWritten, Truncated
 from kudu_storage.process.descriptors import is_scarce
-from kudu_storage.wal.log_index import IndexReader
+from kudu_storage.wal.log_index import read_slots
 from kudu_storage.wal.log_replaced import ReplacedOperations
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.segment_list import SegmentList
@@ -148,12 +148,7 @@ class LogReading(LogLookup):
             raise DiskError(f"cannot read the segment: {error.strerror}", path=segment.path) from error
 
     def slots(self, first: int, last: int) -> bytes:
-        """Return slots of the log index, or none if it cannot be read. They are only hints."""
-        try:
-            with IndexReader(self.path) as index:
-                return index.slots(first, last)
-        except DiskError:
-            return b""
+        return read_slots(self.path, first, last)
 
     def open_segment(self, sequence: int, *, ignore_footer: bool = False) -> Segment:
         """Like open_segment(), but raises LogPoisoned if another log's directory has replaced this one's."""

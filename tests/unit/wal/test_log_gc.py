@@ -15,7 +15,7 @@ from kudu_storage import Log, RetentionPolicy
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, DiskError, WaitTimeout
-from kudu_storage.wal.log_index import SLOTS_PER_CHUNK, IndexReader
+from kudu_storage.wal.log_index import SLOTS_PER_CHUNK, read_slots
 from kudu_storage.wal.shared import files
 from kudu_storage.wal.shared.layout import Cell, Lock
 
@@ -140,9 +140,9 @@ def test_the_index_keeps_only_the_slots_of_retained_entries(shared, tmp_path):
     full = (tmp_path / CHUNK).read_bytes()
     for removed in 1, 0:        # The second time, it is as an earlier release has left it.
         (tmp_path / CHUNK).write_bytes(full)
-        with opened(tmp_path, shared=shared) as log, IndexReader(tmp_path) as index:
+        with opened(tmp_path, shared=shared) as log:
             assert log.gc().segments == removed and (tmp_path / CHUNK).stat().st_blocks * 512 < 64 << 10
-            assert index.lookup(20_001) is not None
+            assert any(read_slots(tmp_path, 20_001, 20_001))
 
 
 def test_the_index_shrinks_on_a_file_system_that_cannot_punch_holes(tmp_path):

@@ -5,7 +5,6 @@ import contextlib
 import errno
 import os
 import struct
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -23,11 +22,10 @@ from kudu_storage.protos import message_class
 from kudu_storage.wal.log_index import (
     SLOT_BYTES,
     SLOTS_PER_CHUNK,
-    IndexReader,
-    IndexSlot,
     chunk_name,
     clear_above,
     list_chunks,
+    read_slots,
     remove_below,
 )
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
@@ -136,16 +134,12 @@ def test_the_model_gives_the_index_that_kudu_wrote(directory: Path) -> None:
 def test_the_reader_finds_every_slot_of_a_real_chunk_and_the_batch_it_names() -> None:
     (directory,) = (REPLAY / "r03_replaced_ops" / "t1" / "wals").iterdir()
     known = chunk_slots(directory / "index.000000000")
-    with IndexReader(directory) as reader, opened(directory) as segments:
-        for index, slot in known.items():
-            found = reader.lookup(index)
-            assert found == IndexSlot(*slot)
-            (batch,) = segments[0].batch_at(found.offset)
+    with opened(directory) as segments:
+        for index, (term, sequence, offset) in known.items():
+            assert read_slots(directory, index, index) == struct.pack("<qQQ", term, sequence, offset)
+            (batch,) = segments[0].batch_at(offset)
             entries = message_class("kudu.log.LogEntryBatchPB").FromString(batch).entry  # type: ignore[attr-defined]
-            assert (found.term, index) in [(e.replicate.id.term, e.replicate.id.index) for e in entries]
-        assert reader.lookup(0) is None
-        assert reader.lookup(max(known) + 1) is None
-        assert reader.lookup(SLOTS_PER_CHUNK) is None
+            assert (term, index) in [(e.replicate.id.term, e.replicate.id.index) for e in entries]
 
 
 @pytest.mark.parametrize("before", [0, SLOTS_PER_CHUNK - 20])
@@ -158,90 +152,26 @@ def test_the_writer_fills_the_index_as_the_model_does(tmp_path: Path, before: in
 
 
 # -- reading what is not right -----------------------------------------------------------------------------------------
-def test_lookups_in_missing_short_or_empty_chunks_find_nothing(tmp_path: Path) -> None:
-    put_slot(tmp_path / chunk_name(0), 5, (1, 1, 99))
-    (tmp_path / chunk_name(1)).write_bytes(b"")
-    with IndexReader(tmp_path) as reader:
-        assert reader.lookup(5) == IndexSlot(1, 1, 99)
-        assert [reader.lookup(i) for i in (0, 4, 6, SLOTS_PER_CHUNK, 2 * SLOTS_PER_CHUNK, (1 << 63) - 1)] == [None] * 6
-    with open(tmp_path / chunk_name(0), "r+b") as file:
-        file.truncate(5 * SLOT_BYTES + 23)
-    with IndexReader(tmp_path) as reader:
-        assert reader.lookup(5) is None
-    with IndexReader(tmp_path / "nowhere") as reader:
-        assert reader.lookup(5) is None
+def test_missing_short_or_unreadable_chunks_give_fewer_slots(tmp_path: Path) -> None:
+    (tmp_path / chunk_name(0)).write_bytes(b"x" * (6 * SLOT_BYTES))
+    (tmp_path / chunk_name(1)).mkdir()
+    assert read_slots(tmp_path, 5, 9) == b"x" * SLOT_BYTES
+    assert [read_slots(tmp_path, i, i) for i in (6, SLOTS_PER_CHUNK, 2 * SLOTS_PER_CHUNK, (1 << 63) - 1)] == [b""] * 4
 
 
-@pytest.mark.parametrize("fields", [(1, 1, 0), (-1, 1, 99), (1, 1 << 63, 99), (1, 1, 1 << 63)])
-def test_invalid_slots_are_treated_as_unknown(tmp_path: Path, fields: tuple[int, int, int]) -> None:
-    put_slot(tmp_path / chunk_name(0), 5, fields)
-    with IndexReader(tmp_path) as reader:
-        assert reader.lookup(5) is None
+def test_a_seek_crosses_from_one_chunk_to_the_next_without_a_scan(tmp_path: Path) -> None:
+    with Log.open(tmp_path, create=True, begin=OpId(1, SLOTS_PER_CHUNK - 5), compression="none") as log:
+        for number in range(9):
+            log.append(b"entry %d" % number).wait()
+        log.writer.roll(1)
+        path = tmp_path / "wal-000000001"
+        path.write_bytes(path.read_bytes().replace(b"entry 6", b"corrupt"))     # A scan would fail here.
+        assert bytes(log.get(log.last.index)) == b"entry 8"
 
 
 def test_negative_indexes_are_refused(tmp_path: Path) -> None:
-    with IndexReader(tmp_path) as reader, pytest.raises(InvalidArgument):
-        reader.lookup(-1)
     with pytest.raises(InvalidArgument):
         clear_above(tmp_path, -1)
-
-
-def test_a_chunk_that_cannot_be_read_is_a_disk_error(tmp_path: Path) -> None:
-    (tmp_path / chunk_name(0)).mkdir()
-    with IndexReader(tmp_path) as reader, pytest.raises(DiskError):
-        reader.lookup(5)
-
-
-def test_a_chunk_that_appears_later_is_found_and_one_that_was_replaced_after_invalidate(tmp_path: Path) -> None:
-    path = tmp_path / chunk_name(0)
-    with IndexReader(tmp_path) as reader:
-        assert reader.lookup(5) is None
-        put_slot(path, 5, (1, 1, 99))
-        assert reader.lookup(5) == IndexSlot(1, 1, 99)
-        put_slot(path, 6, (1, 1, 100))                  # the writer goes on in the same file
-        assert reader.lookup(6) == IndexSlot(1, 1, 100)
-        other = tmp_path / "other"
-        put_slot(other, 5, (2, 2, 200))
-        other.rename(path)
-        assert reader.lookup(5) == IndexSlot(1, 1, 99)
-        reader.invalidate()
-        assert reader.lookup(5) == IndexSlot(2, 2, 200)
-
-
-def test_few_chunks_are_open_at_a_time_and_none_after_close(tmp_path: Path) -> None:
-    for chunk in range(12):
-        put_slot(tmp_path / chunk_name(chunk), 5, (1, chunk, 99))
-    before = len(os.listdir("/proc/self/fd"))
-    reader = IndexReader(tmp_path)
-    for chunk in [*range(12), 0, 11]:
-        found = reader.lookup(chunk * SLOTS_PER_CHUNK + 5)
-        assert found is not None and found.segment_sequence == chunk
-    assert len(os.listdir("/proc/self/fd")) <= before + 4
-    reader.close()
-    assert len(os.listdir("/proc/self/fd")) == before
-
-
-def test_threads_that_look_up_while_another_invalidates_never_see_another_file(tmp_path: Path) -> None:
-    for chunk in range(6):
-        put_slot(tmp_path / chunk_name(chunk), 5, (1, chunk, 99))
-    reader, wrong = IndexReader(tmp_path), []
-
-    def look(start: int) -> None:
-        for step in range(600):
-            chunk = (start + step) % 6
-            found = reader.lookup(chunk * SLOTS_PER_CHUNK + 5)
-            if found != IndexSlot(1, chunk, 99):
-                wrong.append((chunk, found))
-
-    threads = [threading.Thread(target=look, args=(start,)) for start in range(4)]
-    for thread in threads:
-        thread.start()
-    while any(thread.is_alive() for thread in threads):
-        reader.invalidate()
-    for thread in threads:
-        thread.join()
-    reader.close()
-    assert not wrong
 
 
 @pytest.mark.parametrize("name", ["index.00000000", "index.0000000000", "index.000000000.kudutmp.x", "index.00000000a",
@@ -284,10 +214,9 @@ def test_truncation_does_not_extend_a_chunk(tmp_path: Path) -> None:
 def test_a_reader_sees_a_truncation_immediately(tmp_path: Path) -> None:
     write_log(tmp_path, [ops((1, 1), (1, 2))])
     write_index(tmp_path)
-    with IndexReader(tmp_path) as reader:
-        assert reader.lookup(2) is not None
-        clear_above(tmp_path, 1)
-        assert reader.lookup(2) is None and reader.lookup(1) is not None
+    assert any(read_slots(tmp_path, 2, 2))
+    clear_above(tmp_path, 1)
+    assert any(read_slots(tmp_path, 1, 1)) and not any(read_slots(tmp_path, 2, 2))
 
 
 def test_gc_removes_only_chunks_entirely_below_the_retained_index(tmp_path: Path) -> None:
