@@ -151,12 +151,8 @@ class AsyncScanReads:
             return pandas_frame(result, dtype_backend, index, coerce_float)
 
 
-class AsyncTableMethods(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str, Any]]]):
-    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
-
-    All writes take effect in the order of their calls, with the exceptions that write_queue.py names. A call
-    queues its row at once, so concurrent rows share requests.
-    """
+class AsyncRowWrites(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str, Any]]]):
+    """Each call queues its row at once, so rows are written in the order of the calls, and share requests."""
 
     def _write_queue(self) -> WriteQueue:
         raise NotImplementedError
@@ -167,6 +163,13 @@ class AsyncTableMethods(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str,
     def atomic_batch(self, *, timeout: Duration | None = None) -> AsyncAtomicBatch:
         """Return a batch for `async with`, whose operations on one tablet are applied together or not at all."""
         return AsyncAtomicBatch(self, lambda operations: self._write_queue().write_alone(operations, seconds(timeout)))
+
+
+class AsyncTableMethods(AsyncRowWrites[_Scanner]):
+    """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
+
+    All writes take effect in the order of their calls, with the exceptions that write_queue.py names.
+    """
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]:
         raise NotImplementedError

@@ -124,7 +124,7 @@ def test_a_write_is_repeated_if_another_has_taken_its_announced_index(tmp_path, 
 
     def open_and_write(*arguments):
         service = open_service(*arguments)
-        service.tablet.insert((8, "x"))
+        Tablet(service.tablet).insert((8, "x"))
         return service
 
     is_open, open_service = FORK.Event(), TabletService.open
