@@ -126,20 +126,6 @@ def test_a_read_of_recent_entries_after_a_cache_miss(log):
             log.read_batches(first, first + 15, 1 << 20)
 
 
-@pytest.mark.parametrize("options", [{"compression": "none"}, {"compression": "lz4", "key": bytes(32)}])
-def test_a_cache_miss_in_a_closed_or_active_segment_that_was_read_before(options, tmp_path):
-    with Log.open(tmp_path, create=True, cache_size=0, segment_size="16KiB", **options) as log:
-        for index in range(1, 65):
-            log.append(random.Random(index).randbytes(512)).wait()
-        for index in range(1, 65):
-            log.get(index)
-        with as_recorded("cache miss"):
-            for index in range(1, 65):
-                log.read_batches(index, index, 1 << 20)
-                next(log.read(index, 1))
-                log.get(index)
-
-
 @in_loop
 async def test_a_replicated_write(tmp_path):
     async with Group(tmp_path, wire=True) as group:
@@ -188,3 +174,17 @@ def test_a_transaction(tablet):
             with tablet.transaction() as transaction:
                 for key in range(first, first + 8):
                     transaction.insert({"id": key, "name": "name"})
+
+
+@pytest.mark.parametrize("options", [{"compression": "none"}, {"compression": "lz4", "key": bytes(32)}])
+def test_a_cache_miss_in_a_closed_or_active_segment_that_was_read_before(options, tmp_path):
+    with Log.open(tmp_path, create=True, cache_size=0, segment_size="16KiB", **options) as log:
+        for index in range(1, 65):
+            log.append(random.Random(index).randbytes(512)).wait()
+        for index in range(1, 65):
+            log.get(index)
+        with as_recorded("cache miss"):
+            for index in range(1, 65):
+                log.read_batches(index, index, 1 << 20)
+                next(log.read(index, 1))
+                log.get(index)
