@@ -1,5 +1,6 @@
 """Build steps that pyproject.toml cannot state: the Cython extensions, and the protobuf descriptors with their stub.
 
+Each .pyx file is an extension module, unless another includes it, as a package's `_extension.pyx` does.
 Generated C goes to the build directory, never beside its source. Environment:
     KUDU_STORAGE_DEBUG=1              bounds checks and assertions in the native code
     KUDU_STORAGE_SANITIZE=address,undefined   (or thread) instrument the native code
@@ -38,6 +39,7 @@ STUB_GENERATOR = "kudu_storage/protos/stub_generator.py"
 # Cython marks the code that runs once, at import. Optimising it takes a seventh of the compiler's time.
 COLD = ("CYTHON_SMALL_CODE", '__attribute__((cold, optimize("O0")))')
 CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus|kudu_servers)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
+INCLUDE = re.compile(r'^include "(.+)"', re.MULTILINE)
 DIRECTIVES = {
     "language_level": 3,
     "boundscheck": DEBUG,
@@ -166,10 +168,14 @@ class BuildPy(build_py):
 build.sub_commands = [*build.sub_commands, ("build_descriptors", None)]
 
 
+def included_by(source: Path) -> list[Path]:
+    return [source.with_name(name) for name in INCLUDE.findall(source.read_text())]
+
+
 @cache
 def taken_from(source: Path) -> list[Path]:
-    """Interfaces that a native source refers to: its own, and those that it cimports."""
-    found = [source.with_suffix(".pxd")]
+    """Return a native source's own .pxd file, and the files that it includes or cimports."""
+    found = [source.with_suffix(".pxd"), *included_by(source)]
     for module, name in CIMPORT.findall(source.read_text()):
         path = ROOT.joinpath(*module.split("."))
         found += [path.with_suffix(".pxd"), path / f"{name}.pxd"]
@@ -243,9 +249,10 @@ def native_modules() -> list[Extension]:
     cythonize() would make all of it anew in each installation by pip, whose copy of Cython is as new as that, and it
     spends four seconds of one CPU on the search for cimported files.
     """
+    files = {path for package in PACKAGES for path in (ROOT / package).rglob("*.pyx")}
     # The largest come first, so that no CPU is left alone with one of them at the end.
-    found = sorted((path for package in PACKAGES for path in (ROOT / package).rglob("*.pyx")),
-                   key=lambda source: (-source.stat().st_size, source))
+    found = sorted(files.difference(*map(included_by, files)),
+                   key=lambda source: (-sum(path.stat().st_size for path in (source, *included_by(source))), source))
     sources = [SHARED_SOURCE, *(path.relative_to(ROOT) for path in found)]
     made_by = GENERATED / "made-by"
     wanted = f"{cython_version} {DEBUG} {SANITIZE} {zlib.crc32((ROOT / 'setup.py').read_bytes())}"

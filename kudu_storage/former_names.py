@@ -10,6 +10,8 @@ import sys
 from importlib.machinery import ModuleSpec
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from kudu_storage.included_files import EXTENSION_OF
+
 if TYPE_CHECKING:
     from types import ModuleType
 
@@ -117,12 +119,14 @@ def _translated(name: str, names: dict[str, str]) -> str | None:
 
 
 class _Importer:
-    """A finder and loader that puts the current module into `sys.modules` under its former name."""
+    """A finder and loader that puts a module into `sys.modules` under a former name, or that of an included file."""
 
     packages: Final[set[str]] = set()
 
     @classmethod
     def find_spec(cls, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name in EXTENSION_OF:
+            return ModuleSpec(name, cls, loader_state=EXTENSION_OF[name])  # type: ignore[arg-type]
         if name.partition(".")[0] not in cls.packages or (current := _translated(name, CURRENT_NAMES)) is None:
             return None
         from importlib.util import find_spec
@@ -136,4 +140,6 @@ class _Importer:
     @staticmethod
     def exec_module(module: ModuleType) -> None:
         assert module.__spec__ is not None
-        sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
+        current = sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
+        # A thread that began the same import meanwhile gets the placeholder that it found in sys.modules.
+        vars(module)["__getattr__"] = lambda name: getattr(current, name)
