@@ -204,7 +204,8 @@ def spare_glue(code: str) -> str:
     # The compiler still inlines the helpers that are small. In C23, CYTHON_UNUSED cannot stand after `static`.
     code = mark("CYTHON_INLINE ", r"__Pyx\w+\(", "__attribute__((unused))")
     # Bodies of `def` functions without a loop. Only a function's last line begins with a brace.
-    return mark("", r"__pyx_(?:pf|gb)_\w+\(.*\{\n(?:(?!\}| *(?:for|while) \().*\n)*+\}\n", GLUE[0])
+    # A possessive repeat would never match here in Python 3.11.2.
+    return mark("", r"__pyx_(?:pf|gb)_\w+\(.*\{\n(?:(?!\}| *(?:for|while) \().*\n)*\}\n", GLUE[0])
 
 
 def translate(sources: list[Path]) -> None:
