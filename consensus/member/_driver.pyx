@@ -10,18 +10,6 @@ Y3  Only operations open the fast path. An idle group's heartbeats would pay for
 Hooks that the subclass provides: feed(), fail(), _run() and _perform_effects().
 Runs on one loop's thread.
 """
-cimport cython
-from libc.stdint cimport int64_t
-
-from consensus.raft.fast_path cimport APPEND, COMMIT_UP_TO, REPLY, SAFE_TIME, SCHEDULE, SEND, Effect, FastPath
-from consensus.member._log_port cimport Entries, ReplicaLogBase
-from consensus.transport.fast_path_wire cimport FastPathEntry, FastPathWire, Response, Update
-from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
-
-cdef object Run
-from consensus.raft.inputs import LogDurable, Propose, Sent, Tick
-from consensus.raft.messages import Kind, Run
-from consensus.member._log_port import REQUEST_BYTES_MAX
 
 # The most operations in one batch: few enough that applying them does not delay a heartbeat for long.
 cdef Py_ssize_t OPS_MAX = 4096

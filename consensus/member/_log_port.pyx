@@ -5,20 +5,6 @@ log_port.py has the other half: the core's own operations, truncation, and reads
 The subclass provides _append_own() for the Raft core's own operations.
 Runs on one loop's thread.
 """
-cimport cython
-from libc.stdint cimport int64_t, uint64_t
-from posix.unistd cimport read
-
-from kudu_storage._native.base.follow_ups cimport begin_callback, run_follow_ups
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-from kudu_storage._native.wal.entries cimport CachedBatch
-
-from collections import namedtuple
-
-cdef object ops_field, encode_commits, look, operations
-from kudu_storage._native.messages.consensus_ops import ops_field
-from kudu_storage._native.wal.operations import encode_commits, look, operations
-from kudu_storage.errors import InternalError, KuduStorageError, LogBackpressure, NoSpace, OutOfMemory
 
 REQUEST_BYTES_MAX = 1 << 20
 # How long COMMITs wait to be written together with operations. Alone they would cost a sync that delays the next batch.
@@ -47,8 +33,12 @@ cdef class Proposed:
         return log.append_payloads(runs[0], self.payloads, self.timestamp)
 
 
+# The raft.messages.Payload of an update in which every operation is new.
 @cython.final
 cdef class Entries:
+    cdef int64_t first
+    cdef bytes entries
+
     def write_to(self, log, runs):
         return log.append_entries(self.first, self.entries)
 
@@ -63,6 +53,21 @@ cpdef object applicable_in(part, first, last):
 
 
 cdef class ReplicaLogBase:
+    cdef readonly object log
+    cdef public object events
+    cdef readonly LogWriter _writer
+    cdef readonly object _loop, _marks
+    cdef readonly list _pending
+    cdef public object _commit_timer
+    cdef public int _fd
+    cdef object time
+    cdef list commits               # COMMITs that did not fit into the log's queue
+    cdef list capacity_waiters      # futures that wait for capacity in that queue
+    cdef bint is_settling
+    cdef bint writes_here
+    cdef bint is_unwritten          # a call of write_short() will follow
+    cdef double slow_until_s        # the loop does not write before this time
+
     def __init__(self, log, loop, marks):
         self.log, self._writer, self._loop, self._marks, self.time = log, log.writer, loop, marks, own_time(loop)
         self._pending, self.commits, self.capacity_waiters = [], [], []
@@ -175,6 +180,10 @@ cdef class ReplicaLogBase:
         return None if part is None else applicable_in(part, first, last)
 
     cdef bytes cached_ops(self, int64_t first, int64_t at_least, int64_t* last, int64_t* size_bytes):
+        """Returns a request's field `ops`, made of complete cached batches from `first` to at most *last, and sets
+        *last to where they end. Returns None if batches must be split or read from disk, or if they end before
+        `at_least`.
+        """
         cdef CachedBatch part
         cdef list parts = []
         cdef int64_t end = first

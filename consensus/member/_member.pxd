@@ -1,8 +1,4 @@
 """Declares the native base of Member. See _member.pyx."""
-from libc.stdint cimport int64_t
-
-from consensus.member.log_marks cimport LogMarks
-from consensus.member.rounds cimport Call, Rounds, Timeouts
 
 
 cdef class MemberBase:

@@ -1,4 +1,3 @@
-# cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The native base of Member (member.py), which runs for each batch: it admits proposals and delivers their results.
 
     ReplicaBase.submit -> MemberBase.admit -> the driver -> ApplierBase.commit -> MemberBase.deliver_results
@@ -6,13 +5,11 @@
 Hooks that the subclass provides: not_leader(). It also sets `driver` and `_reads`.
 Runs on one loop's thread and opens nothing.
 """
-from consensus.member.rounds cimport new_call
-
-import asyncio
-
-from kudu_storage.errors import InvalidArgument, ProposalsFull
 
 
+@cython.embedsignature(False)
+@cython.nonecheck(True)
+@cython.wraparound(True)
 cdef class MemberBase:
     def __init__(self, loop, state, int64_t payload_bytes_max, int64_t uncommitted_bytes_max):
         self.marks = LogMarks()

@@ -1,13 +1,4 @@
 """The clocks and the random draws of a replica that runs in real time."""
-from libc.stdint cimport int64_t
-
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-
-import random
-import time
-
-from kudu_storage.common.hybrid_clock import HybridClock
-from kudu_storage.common.linux import CLOCK_BOOTTIME
 
 
 cdef class LoopClock:

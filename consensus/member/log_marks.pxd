@@ -1,7 +1,4 @@
 """Declares LogMarks, the samples from which replication lag is measured. See log_marks.pyx."""
-cimport cython
-from libc.stdint cimport int64_t
-
 
 cdef struct Mark:
     int64_t last            # index of a batch's last operation

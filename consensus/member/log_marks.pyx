@@ -3,9 +3,6 @@
 Each batch adds one mark. At MARKS_MAX, every second mark of the older half is dropped, so old positions are known less
 precisely.
 """
-cimport cython
-from cpython.mem cimport PyMem_Free, PyMem_Realloc
-from libc.string cimport memmove
 
 cdef enum:
     _MARKS_MIN = 16

@@ -1,8 +1,4 @@
 """Declares the proposals in flight and their timeouts. See rounds.pyx."""
-cimport cython
-from libc.stdint cimport int64_t
-
-from kudu_storage._native.base.timer_wheel cimport TimerWheel
 
 
 @cython.final

@@ -1,4 +1,3 @@
-# cython: boundscheck=True
 """Proposals in flight (Kudu's consensus rounds): the operation that each waits for, and its deadline. Opens nothing.
 
 P1  Each waiter is notified exactly once, with a result or an error.
@@ -11,19 +10,9 @@ T2  A completed proposal leaves the timer wheel at once, so memory depends on th
     timeout.
 Runs on one loop's thread.
 """
-cimport cython
-
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-
-import logging
-from collections import deque
-
-from kudu_storage.common.opid import OpId
-from kudu_storage.errors import Aborted, InternalError, Timeout
-from kudu_storage.former_names import logger_name
 
 TICKS_PER_S = 64
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(logger_name("consensus.member.rounds"))
 
 
 @cython.final

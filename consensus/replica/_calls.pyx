@@ -3,13 +3,13 @@
 
 Hooks that the subclass provides: _require_member(), which raises why the replica cannot take proposals, and
 _check_versions(). It also sets the public attributes. Runs on one loop's thread and opens nothing.
+It is an extension module of its own, because it imports Python modules that need the package's.
 """
 from libc.math cimport INFINITY
 from libc.stdint cimport int64_t
 
-from consensus.member._member cimport MemberBase
-from consensus.replica._state_machine cimport ApplierBase, is_request
-from consensus.member.rounds cimport Call, new_call
+from consensus.member._extension cimport Call, MemberBase, new_call
+from consensus.replica._extension cimport ApplierBase, is_request
 
 import asyncio
 

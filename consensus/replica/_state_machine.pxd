@@ -1,6 +1,4 @@
 """Declares the native base of MachineApplier. See _state_machine.pyx."""
-from libc.stdint cimport int64_t
-
 
 cpdef bint is_request(bytes payload) noexcept
 

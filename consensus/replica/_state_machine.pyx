@@ -1,4 +1,3 @@
-# cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The native base of MachineApplier (state_machine.py), which applies each committed batch to a user's state machine.
 
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
@@ -6,19 +5,6 @@ returns or a time slice that is in doubt, _respond_later() for the coroutine of 
 apply()'s exceptions, _hash_state() for a check, _reached(), and _apply_guarded() in place of apply() while _is_guarded.
 It also sets _requests. Runs on one loop's thread and opens nothing.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport INT64_MAX
-from libc.string cimport memcmp
-
-from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, run_follow_ups
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-
-import asyncio
-from collections.abc import Coroutine
-
-from consensus.member.rounds import Failure
-from consensus.transport.client_wire import (
-    CHECK_REQUEST, REQUEST_HEADER, REQUEST_PREFIX, encode_response, error_outcome, result_outcome)
 
 cdef extern from "Python.h":
     """

@@ -1,4 +1,3 @@
-# cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The requests of clients that a replica has applied, by which it applies each of them only once. Pure.
 
 Q1  Whether a request is applied depends on the log alone, so all members decide alike. In particular it depends neither
@@ -13,15 +12,6 @@ In a snapshot, with little-endian numbers:
     u64 forgotten index | u32 sessions | for each: 16 client id, u64 x 3 as in _Session, u32 requests
                                          for each of its requests: u64 sequence, u32 bytes, the outcome or nothing
 """
-cimport cython
-from libc.stdint cimport int64_t, uint64_t
-
-import struct
-from collections import OrderedDict, namedtuple
-
-from consensus.transport.client_wire import REQUEST_HEADER, STALE, error_outcome
-from kudu_storage.common.limits import MIB
-from kudu_storage.errors import BadFormat, ResultUnavailable
 
 Limits = namedtuple("Limits", "session_count request_count")
 _REPLICATED = Limits(session_count=16_384, request_count=65_536)

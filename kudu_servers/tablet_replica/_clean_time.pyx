@@ -1,14 +1,18 @@
-# cython: boundscheck=True, nonecheck=True
 """The native base of CleanTime (clean_time.py), which advances a replica's clean time after each applied batch.
 
 Hooks that the subclass provides: _wake(), called when the time advances while readers wait. Runs on one loop's thread.
 """
+
 cdef enum:
     # The most safe times that wait for their operations. Beyond this, a new one replaces the last.
     UNAPPLIED_MAX = 64
 
 
 cdef class CleanTimeBase:
+    cdef readonly object time
+    cdef readonly dict _waiting
+    cdef list unapplied         # (commit index, safe time)
+
     def __init__(self, time):
         self.time, self._waiting, self.unapplied = time, {}, []
 

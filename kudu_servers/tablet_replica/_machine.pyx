@@ -1,17 +1,9 @@
-# cython: boundscheck=True, nonecheck=True
 """The native base of TabletMachine (machine.py), which applies each committed batch to a tablet's rows.
 
 Hooks that the subclass provides: _has_backlog() and _wait_for_memory() when memory is full, _apply_alone() for an
 operation that cannot be part of a batch, and _report_memory() to report memory use. machine.M1 to machine.M3 hold here.
 Runs on one loop's thread, except for the method that says otherwise.
 """
-from libc.stdint cimport int64_t
-
-from consensus.member._member cimport MemberBase
-from kudu_servers.tablet_replica._clean_time cimport CleanTimeBase
-from kudu_storage._native.base.follow_ups cimport follow_up
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-from kudu_storage.common.durations cimport Durations
 
 cdef enum:
     # How many bytes are applied between evictions of what all peers have from the log cache.

@@ -1,4 +1,3 @@
-# cython: boundscheck=True, nonecheck=True, wraparound=True
 """The native write path of a tablet's leader: from a client's request to the Raft member, and back to the response.
 
     WriteHandler -> ProposerBase.write -> the member -> stamp -> the log ... applied -> _Write -> the requests
@@ -13,25 +12,6 @@ Hooks that the subclass provides: _hold() for a write that must wait, and _caugh
 It also sets `_decider`, which takes the writes whose outcome the leader decides, and those behind them.
 Runs on one loop's thread.
 """
-cimport cython
-from libc.stdint cimport int64_t
-
-from consensus.member._member cimport MemberBase
-from consensus.member.rounds cimport Call, new_call
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-from kudu_storage.common.durations cimport Durations
-from kudu_storage.rpc.core.inbound_call cimport Request
-
-cdef object Proposal, append_proposals, request_key, LATER
-from collections import deque
-from functools import partial
-
-from kudu_servers.tablet_replica import responses
-from kudu_servers.tablet_replica.memory_gate import LARGE_WRITE_BYTES
-from consensus.transport.codes import TabletRefusal
-from kudu_storage.errors import BadFormat, KuduStorageError, ProposalsFull
-from kudu_storage.local_replica.replicated import STALE, Proposal, append_proposals, request_key
-from kudu_storage.rpc.services import LATER, CallRefused
 
 cdef enum:
     CLIENT_ID_BYTES_MAX = 256

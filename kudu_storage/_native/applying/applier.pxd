@@ -19,19 +19,6 @@ replayed, and writes that a leader sent all go this way.
  A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
      unknown if operations before the log are missing (judge.J3).
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
-
-from kudu_storage._native.applying.commit_writer cimport CommitWriter
-from kudu_storage._native.applying.judge cimport RowKnowledge
-from kudu_storage._native.applying.keys_ahead cimport KeysAhead
-from kudu_storage._native.applying.targets cimport RowStores, StorePlace, StoreTag
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.memrowset.memrowset cimport MemRowSet
-from kudu_storage._native.rows.decoded_row cimport RowScratch
-from kudu_storage._native.rows.layout cimport LayoutInfo, ProjectionInfo, RowLayout
-from kudu_storage._native.wal.named_stores cimport NamedStores
 
 # What apply_write() returns.
 cdef enum:

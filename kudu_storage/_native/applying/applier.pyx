@@ -1,34 +1,4 @@
 """Applies writes to a tablet's MemRowSet and delta stores. The invariants are in applier.pxd."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memset
-
-from kudu_storage._native.applying.commit_writer cimport put_changed, put_flushed, put_nothing
-from kudu_storage._native.applying.judge cimport (
-    ROW_DEAD, ROW_LIVE, ROW_UNKNOWN, VERDICT_CELL_TOO_LARGE, VERDICT_CONTRADICTION, VERDICT_DELETE, VERDICT_INSERT,
-    VERDICT_KEY_TOO_LONG, VERDICT_NOTHING, VERDICT_PRESENT, VERDICT_REMEMBER_DEAD, VERDICT_UNKNOWN, VERDICT_UPDATE,
-    Verdict, is_insert, is_update, is_upsert, judge_fault, judge_row,
-)
-from kudu_storage._native.applying.keys_ahead cimport KeyPlace, find_in
-from kudu_storage._native.applying.targets cimport RowStore, memrowset_tag
-from kudu_storage._native.base.byte_buffer cimport buffer_free
-from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.deltas.change_list cimport CHANGE_DELETE, change_of_row, change_start
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
-from kudu_storage._native.memrowset.memrowset cimport STATE_ABSENT, STATE_LIVE, Position, RowState
-from kudu_storage._native.rows.decoded_row cimport (
-    CELL_SET, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_DELETE, ROW_INSERT, ROW_UPDATE, ROW_UPSERT, ROW_VALID, DecodedRow,
-    DecodeStatus, decode_row, sets_changeable,
-)
-from kudu_storage._native.wal.named_stores cimport (
-    ORDER_EARLIER, ORDER_LATER, ORDER_ROW_MISSING, RowResult, RowSetOrder, follows_backup, next_row, order_of,
-)
-from kudu_storage._native.wal.row_results cimport (
-    OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING, OUTCOME_OPEN,
-)
-
-from kudu_storage.errors import BadFormat, Contradiction, InternalError
 
 cdef enum:
     # A write with fewer bytes of rows is not worth looking up in key order.

@@ -4,18 +4,7 @@
 
 One thread at a time. Want of memory shows in `failed`.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
-from libc.string cimport memcpy
 
-from kudu_storage._native.applying.judge cimport Verdict
-from kudu_storage._native.applying.targets cimport StoreTag
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_room
-from kudu_storage._native.rows.decoded_row cimport DecodedRow
-from kudu_storage._native.rows.layout cimport RowLayout
-
-cdef enum:
-    RESULT_BYTES_MAX = 2 + 2 * sizeof(StoreTag)     # of a row that changed
 
 cdef class CommitWriter:
     cdef ByteBuffer results         # OperationResultPBs
@@ -50,7 +39,7 @@ cdef inline void put_flushed(CommitWriter commit) noexcept nogil:
 
 cdef inline void put_changed(CommitWriter commit, const StoreTag* store, const StoreTag* output) noexcept nogil:
     """The row changed in that store, and, unless it is NULL, in the one that it is being copied to."""
-    cdef uint8_t* out = buffer_room(&commit.results, RESULT_BYTES_MAX)
+    cdef uint8_t* out = buffer_room(&commit.results, 2 + 2 * sizeof(StoreTag))
     cdef uint8_t* end
     if out == NULL:
         return

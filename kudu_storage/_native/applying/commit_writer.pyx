@@ -1,25 +1,7 @@
 """Builds the COMMIT message of a write, with the result of each row operation. Declared in commit_writer.pxd."""
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset, strlen
 
-from kudu_storage._native.applying.judge cimport (
-    VERDICT_ABSENT, VERDICT_AUTO_INCREMENT, VERDICT_CELL_TOO_LARGE, VERDICT_DELETE_WITH_VALUES, VERDICT_IMMUTABLE,
-    VERDICT_KEY_MISSING, VERDICT_KEY_TOO_LONG, VERDICT_NOTHING_SET, VERDICT_NULL_FORBIDDEN, VERDICT_PRESENT, is_insert,
-    is_upsert,
-)
-from kudu_storage._native.base.byte_buffer cimport buffer_free
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET, CELL_UNSET
-from kudu_storage._native.rows.layout cimport LayoutInfo
-from kudu_storage._native.wal.entry cimport ENTRY_COMMIT, OP_WRITE
-
-from collections import namedtuple
-
-from kudu_storage.schema.cell_text import column_text, type_name
-
-FailedRow = namedtuple("FailedRow", "number code reason key", module=__name__)
+# Pickles have this name, and earlier releases that share a directory accept no other.
+FailedRow = namedtuple("FailedRow", "number code reason key", module="kudu_storage._native.applying.commit_writer")
 
 cdef enum:
     # kudu.AppStatusPB.ErrorCode

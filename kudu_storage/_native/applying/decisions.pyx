@@ -6,29 +6,6 @@ D2  Operations keep their numbers and their indirect data. An increment becomes 
 D3  A cell is UNREAD only if no unapplied write has changed it, so the snapshot has its value.
 One thread at a time.
 """
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.math cimport isfinite
-from libc.stddef cimport size_t
-from libc.stdint cimport int8_t, int32_t, int64_t, uint8_t, uint32_t
-from libc.string cimport memcpy, memmove, memset
-
-from kudu_storage._native.applying.judge cimport (
-    VERDICT_CELL_TOO_LARGE, VERDICT_CONTRADICTION, VERDICT_DELETE, VERDICT_INSERT, VERDICT_KEY_TOO_LONG, VERDICT_NOTHING,
-    VERDICT_UPDATE, Verdict, is_insert, is_upsert, judge_fault, judge_open,
-)
-from kudu_storage._native.base.byte_buffer cimport buffer_append
-from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBuffers, value_at
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_left, cursor_of
-from kudu_storage._native.rows.decoded_row cimport (
-    CELL_NULL, CELL_SET, CELL_UNSET, DECODE_NO_MEMORY, DECODE_OK, ROW_DELETE, ROW_INSERT_IGNORE, ROW_UPDATE, ROW_VALID,
-    DecodedRow, DecodeStatus, RowScratch, decode_row, sets_changeable,
-)
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, Projection, column_of_id
-from kudu_storage._native.rows.request cimport RowBatch
-
-from kudu_storage._native.applying.commit_writer import FailedRow, failed_row
-from kudu_storage.errors import BadFormat, ConditionFailed, InternalError, RowInvalid
 
 cdef extern from "Python.h":
     void PyObject_GC_UnTrack(object tracked)

@@ -7,13 +7,6 @@ J2  What a COMMIT says is not decided again. Where the row cannot have been in t
 J3  In a log whose beginning is missing a row is unknown until an operation tells all of it. A row counts only if its whole
     content follows from operations of the log.
 """
-from kudu_storage._native.rows.decoded_row cimport (
-    ROW_DELETE, ROW_DELETE_WITH_VALUES, ROW_INSERT, ROW_INSERT_IGNORE, ROW_KEY_MISSING, ROW_NOTHING_SET,
-    ROW_NULL_FORBIDDEN, ROW_UPDATE, ROW_UPDATE_IGNORE, ROW_UPSERT, ROW_UPSERT_IGNORE, RowFault,
-)
-from kudu_storage._native.wal.row_results cimport (
-    OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING, OUTCOME_OPEN, RowOutcome,
-)
 
 cdef enum RowKnowledge:
     ROW_UNKNOWN = 0

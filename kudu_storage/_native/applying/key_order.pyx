@@ -2,12 +2,6 @@
 
 Only keys that agree in those bytes too are compared, so a batch of integer keys is sorted without any comparison.
 """
-from libc.stdint cimport uint8_t, uint64_t
-from libc.stdlib cimport free, malloc, qsort
-from libc.string cimport memset
-
-from kudu_storage._native.base.key_prefix cimport key_prefix
-from kudu_storage._native.cfile.index cimport compare_bytes
 
 cdef enum:
     RADIX_KEYS_MIN = 64         # Fewer keys are compared, which is faster than clearing the counters.
@@ -72,6 +66,7 @@ cdef void _sort_ties(RankedKey* keys, size_t count) noexcept nogil:
 
 
 cdef int order_keys(const Slice* keys, size_t count, uint32_t* order) noexcept nogil:
+    """Fills `order` with the positions of the keys in ascending order. Returns 0, or -1 if there is no memory."""
     cdef RankedKey* memory
     cdef RankedKey* ranked
     cdef size_t i, shared

@@ -7,12 +7,6 @@ A1  A place is that of the key in its rowset, where rows never move: it holds wh
     when it was found may be dead when its turn comes, never the other way.
 May not touch: the log, rows. One thread at a time; reads column files.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.applying.targets cimport RowStores, StorePlace
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.cfile.reader cimport BlockRun
 
 cdef struct KeyPlace:
     StorePlace* store           # the rowset that has the key; NULL: none has
@@ -36,6 +30,3 @@ cdef class KeysAhead:
     cdef int seek(self, RowStores stores) except -1 nogil
     # What seek() found for the row of that number; NULL: there is none of that number.
     cdef const KeyPlace* place(self, int64_t number) noexcept nogil
-
-# One key, in one store: its row, or -1.
-cdef int64_t find_in(const StorePlace* store, const uint8_t* key, size_t size) except -2 nogil

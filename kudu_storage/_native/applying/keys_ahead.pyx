@@ -1,15 +1,4 @@
 """Looks up the keys of upcoming writes in flushed rowsets, in key order. Declared in keys_ahead.pxd."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc
-
-from kudu_storage._native.applying.key_order cimport order_keys
-from kudu_storage._native.applying.targets cimport RowStore
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
-from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.cfile.reader cimport run_release
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.scans.sorted_keys cimport SortedKeys, keys_end
 
 cdef enum:
     # A server has many tablets, so each keeps only small buffers between writes.
@@ -25,6 +14,7 @@ cdef struct WantedKey:
 
 
 cdef int64_t find_in(const StorePlace* store, const uint8_t* key, size_t size) except -2 nogil:
+    """One key, in one store: its row, or -1."""
     cdef uint64_t key_hash = 0 if (<RowStore> store.store).finder.bloom is None else city_hash64(key, size)
     return (<RowStore> store.store).finder.find(key, size, key_hash)
 
@@ -62,7 +52,7 @@ cdef class KeysAhead:
 
     cdef int seek(self, RowStores stores) except -1 nogil:
         cdef size_t count = self.wanted.size // sizeof(WantedKey)
-        cdef Batch batch
+        cdef ProbeBatch batch
         if count == 0 and not (self.wanted.failed or self.places.failed):
             return 0
         batch.memory = NULL
@@ -82,14 +72,14 @@ cdef class KeysAhead:
 
 
 # The wanted keys in ascending order.
-cdef struct Batch:
+cdef struct ProbeBatch:
     void* memory                # of all the arrays
     SortedKeys sorted
     uint32_t* order             # for each key, its position in `wanted`
     uint32_t* passed            # room for the positions of the keys that pass a rowset's bloom filter
 
 
-cdef int _sort(KeysAhead self, size_t count, Batch* batch) noexcept nogil:
+cdef int _sort(KeysAhead self, size_t count, ProbeBatch* batch) noexcept nogil:
     """Returns 0, or -1 if there is no memory."""
     cdef const WantedKey* wanted = <const WantedKey*> self.wanted.data
     cdef Slice* keys = <Slice*> malloc(count * (sizeof(Slice) + sizeof(uint64_t) + 2 * sizeof(uint32_t)))
@@ -110,7 +100,7 @@ cdef int _sort(KeysAhead self, size_t count, Batch* batch) noexcept nogil:
     return 0
 
 
-cdef inline const WantedKey* _wanted(KeysAhead self, const Batch* batch, size_t position) noexcept nogil:
+cdef inline const WantedKey* _wanted(KeysAhead self, const ProbeBatch* batch, size_t position) noexcept nogil:
     return <const WantedKey*> self.wanted.data + batch.order[position]
 
 
@@ -123,7 +113,7 @@ cdef void _release_named(KeysAhead self) noexcept nogil:
             (<RowStore> wanted[i].store.store).finder.release()
 
 
-cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nogil:
+cdef int _find_all(KeysAhead self, RowStores stores, ProbeBatch* batch) except -1 nogil:
     cdef bint by_rowset = <size_t> stores.count <= batch.sorted.count * ROWSETS_PER_KEY_MAX
     cdef size_t i, unplaced = 0, first = 0
     cdef const WantedKey* wanted
@@ -149,7 +139,7 @@ cdef int _find_all(KeysAhead self, RowStores stores, Batch* batch) except -1 nog
     return 0
 
 
-cdef int _find_in_rowset(KeysAhead self, StorePlace* store, Batch* batch, size_t first, size_t end) except -1 nogil:
+cdef int _find_in_rowset(KeysAhead self, StorePlace* store, ProbeBatch* batch, size_t first, size_t end) except -1 nogil:
     """Give those of the keys in [first, end) their place that have a live row in this rowset."""
     cdef size_t i, count = end - first
     if (<RowStore> store.store).finder.bloom is None:
@@ -165,7 +155,7 @@ cdef int _find_in_rowset(KeysAhead self, StorePlace* store, Batch* batch, size_t
         (<RowStore> store.store).finder.release()
 
 
-cdef int _place_passed(KeysAhead self, StorePlace* store, Batch* batch, size_t count) except -1 nogil:
+cdef int _place_passed(KeysAhead self, StorePlace* store, ProbeBatch* batch, size_t count) except -1 nogil:
     """Look up the keys that passed the rowset's bloom filter in its key index."""
     cdef size_t i, at
     cdef const WantedKey* wanted

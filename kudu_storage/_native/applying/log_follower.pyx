@@ -1,22 +1,28 @@
-"""Applies batches of replicated operations in log order and builds their COMMITs. See log_follower.pxd."""
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy, memset
+"""Applies batches of replicated operations in log order, and builds their COMMITs.
 
-from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, FIND_AT_ONCE, WriteOperation
-from kudu_storage._native.applying.logged_writes cimport APPLY_NEEDS_SCHEMA, APPLY_TRANSACTION, is_in_timestamp_order
-from kudu_storage._native.applying.write_results cimport put_response, request_id_of, verdicts_of
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
-from kudu_storage._native.encoding.cursor cimport Slice, cursor_of
-from kudu_storage._native.wal.entry cimport (
-    ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_PARTICIPANT, OP_WRITE, next_entry,
-)
+F1  No Python runs for an operation, and the GIL is taken for a client's schema that was not met before, alone.
+F2  Each operation that was applied has its COMMIT in what is returned, whatever its type.
+F3  A schema change is not applied here, nor anything behind it.
+F4  Nor is a late write, unless the caller allows it: one whose timestamp is not above all that was applied. A Kudu leader
+    gives a COMMIT_WAIT write a timestamp of the future, and the next writes earlier ones.
+F5  A thread that may not wait finds all keys of a write before it changes a row, within its allowance
+    (set_thread_allowance()). The first write for which that fails is left for another thread, with all behind it.
+May not touch: the log. One thread at a time.
+"""
 
-cdef object set_thread_allowance
-from collections import namedtuple
-
-from kudu_storage._native.cfile.reader import set_thread_allowance
+# A batch on its way.
+cdef struct Run:
+    Cursor entries              # those that are left
+    int64_t next                # operation
+    int64_t last
+    int64_t term                # of the operation in hand
+    uint64_t timestamp          # the highest one applied
+    uint64_t ordered            # the same, of operations that no later one can be below
+    uint64_t newest             # F4: the highest one of the tablet; 0: late writes are applied too
+    bint stopped                # before a schema change or a late write
+    bint waits                  # for the disk; else F5
+    ByteBuffer commits
+    ByteBuffer replies          # for each operation a ReplyHeader, then its WriteResponsePB
 
 Applied = namedtuple("Applied", "last timestamp commits ordered stopped replies")
 cdef object new_tuple = getattr(tuple, "__new__")       # a named tuple's own is Python
@@ -32,6 +38,9 @@ cdef struct ReplyHeader:
 
 
 cdef class LogFollower:
+    cdef LoggedWrites writes
+    cdef WriteResults results
+
     def __cinit__(self, LoggedWrites writes not None, WriteResults results=None):
         self.writes = writes
         self.results = WriteResults() if results is None else results
@@ -73,6 +82,7 @@ cdef class LogFollower:
             _free_if_large(&self.writes.applier.commit.failures)
 
     cdef int _apply(self, Run* run) except APPLY_RAISED nogil:
+        """Applies what is left of `run`. It and _apply_operation() return as LoggedWrites.apply()."""
         cdef LogEntry entry
         cdef Cursor behind
         cdef int status

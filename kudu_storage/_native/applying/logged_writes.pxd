@@ -6,15 +6,6 @@ G2  A write whose rows are all in flushed stores, by its COMMIT, is passed over 
 G3  Python runs once for each schema of a client, never for an operation or a row.
 May not touch: files but rowsets' keys, locks. One thread at a time.
 """
-from libc.stdint cimport int64_t, uint32_t
-
-from kudu_storage._native.applying.applier cimport APPLY_RAISED, Applier, WriteOperation
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.memrowset.memrowset cimport MemRowSet
-from kudu_storage._native.rows.client_schemas cimport ClientSchemas
-from kudu_storage._native.rows.layout cimport Projection, RowLayout
-from kudu_storage._native.rows.write_request cimport COMMIT_WAIT, WriteRequest, parse_write
-from kudu_storage._native.wal.entry cimport OP_CHANGE_CONFIG, OP_WRITE
 
 # Beside those of apply_write().
 cdef enum:

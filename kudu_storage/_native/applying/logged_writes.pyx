@@ -1,25 +1,4 @@
 """Decodes the write requests in a log and passes them to an Applier. Declared in logged_writes.pxd."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memset
-
-from kudu_storage._native.applying.applier cimport APPLIED, APPLY_MALFORMED, APPLY_MEMORY, APPLY_RAISED, Counts
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.memrowset.memrowset cimport Position
-from kudu_storage._native.rows.client_schemas cimport projection_of
-from kudu_storage._native.rows.decoded_row cimport (
-    DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_VALID, DecodedRow, DecodeStatus, decode_row,
-)
-from kudu_storage._native.rows.write_request cimport WriteRequest, parse_write
-from kudu_storage._native.wal.entry cimport OP_WRITE
-from kudu_storage._native.wal.named_stores cimport (
-    ORDER_EARLIER, ORDER_LATER, NamedStores, RowResult, follows_backup, next_row, order_of,
-)
-from kudu_storage._native.wal.row_results cimport OUTCOME_FAILED, OUTCOME_FLUSHED, OUTCOME_MUTATED, OUTCOME_NOTHING
-
-from kudu_storage.schema.schema import Schema
-from kudu_storage.errors import BadFormat, InternalError, Unsupported
 
 
 cdef inline bint _take(LoggedWrites self, const WriteRequest* parsed, WriteOperation* write) noexcept nogil:

@@ -1,17 +1,6 @@
 """Passes new writes, the batches of an embedded tablet's sessions, to an Applier. The sizes of their rows are
 limited (applier.A6). One thread at a time.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memset
-
-from kudu_storage._native.applying.applier cimport Applier, WriteOperation
-from kudu_storage._native.rows.layout cimport Projection
-from kudu_storage._native.rows.request cimport RowBatch
-from kudu_storage._native.wal.entry cimport OP_WRITE
-
-from kudu_storage.errors import InternalError, InvalidArgument
 
 
 cdef class NewWrites:

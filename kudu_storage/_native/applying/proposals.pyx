@@ -7,33 +7,6 @@ Q2  The log gets only what was checked: the request is put together anew around 
 Q3  The rows are copied once, from the frame into the batch that log, cache and peers share.
 One thread at a time.
 """
-cimport cython
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from cpython.unicode cimport PyUnicode_DecodeASCII
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.applying.judge cimport VERDICT_UPDATE, is_insert, is_update, is_upsert, judge_open
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
-from kudu_storage._native.columns.block cimport ColumnBlock
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
-from kudu_storage._native.encoding.protobuf_writer cimport field_size, put_bytes, put_fixed64, put_varint, varint_size
-from kudu_storage._native.rows.decoded_row cimport (
-    CELL_NULL, CELL_SET, DECODE_BAD_INDIRECT, DECODE_BAD_TYPE, DECODE_END, DECODE_NO_MEMORY, DECODE_OK, ROW_UPSERT_IGNORE,
-    ROW_VALID, DecodedRow, DecodeStatus, RowScratch, decode_row, sets_changeable,
-)
-from kudu_storage._native.rows.layout cimport LayoutInfo, Projection, ProjectionInfo, RowLayout
-from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
-from kudu_storage._native.rows.write_request cimport CLIENT_PROPAGATED, WriteRequest, parse_write_fields
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, Batch, batch_new
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_WRITE
-from kudu_storage._native.wal.writer cimport LogWriter
-
-from array import array
-
-from kudu_storage.errors import BadFormat, InternalError
 
 cdef enum Fault:
     FAULT_NONE = 0
@@ -135,10 +108,6 @@ cdef class Proposal:
         return _request_bytes(self) + (0 if self.request_id is None else len(self.request_id))
 
 
-cdef inline bytes _bytes(Slice data):
-    return PyBytes_FromStringAndSize(<const char*> data.data, <Py_ssize_t> data.size)
-
-
 cdef bytes _conditions_of(Slice request):
     cdef Cursor cursor = cursor_of(request.data, request.size)
     cdef Field field
@@ -228,7 +197,7 @@ cdef class WriteCheck:
                 self.row = stranger         # a server decodes all rows before it looks at partitions
                 return FAULT_NONE if stranger < 0 else FAULT_OTHER_PARTITION
             if status != DECODE_OK:
-                return _not_decoded(status, row)
+                return _decoding_fault(status, row)
             if forbidden >> row.op & 1:
                 return FAULT_FORBIDDEN
             if self.row == self.rows_max:
@@ -265,7 +234,7 @@ cdef class WriteCheck:
                             i == columns[0])
 
 
-cdef Fault _not_decoded(DecodeStatus status, const DecodedRow* row) noexcept nogil:
+cdef Fault _decoding_fault(DecodeStatus status, const DecodedRow* row) noexcept nogil:
     if status == DECODE_BAD_TYPE:
         return FAULT_NO_WRITE if row.op <= ROW_UPSERT_IGNORE else FAULT_UNKNOWN_TYPE
     if status == DECODE_NO_MEMORY:

@@ -6,19 +6,12 @@ S2  A key may be in several rowsets and is live in at most one (docs/internals/t
 S3  A table of stores never changes; another view has another table, of the same stores.
 One thread at a time: the applier's.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
-from kudu_storage._native.scans.key_ranges cimport KeyRange
-from kudu_storage._native.scans.rowset cimport KeyFinder
 
 # A store as COMMITs name it: mutated_stores = 3 of an OperationResultPB.
 cdef struct StoreTag:
     uint8_t[32] data
     size_t size
 
-cdef StoreTag memrowset_tag(int64_t mrs_id) noexcept nogil
 
 cdef class LiveRows:
     cdef uint8_t* dead                      # a bit a row; NULL: all are live

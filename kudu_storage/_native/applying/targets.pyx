@@ -1,15 +1,4 @@
 """Finds the rowset and the delta store that a row operation applies to. Declared in targets.pxd."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
-from kudu_storage._native.scans.key_ranges cimport KeyRange, ranges_end, ranges_link, ranges_reach
-from kudu_storage._native.scans.rowset cimport KeyFinder
-from kudu_storage._native.encoding.protobuf_writer cimport put_varint
-
-from kudu_storage.errors import InternalError, InvalidArgument
 
 
 cdef StoreTag memrowset_tag(int64_t mrs_id) noexcept nogil:

@@ -1,23 +1,19 @@
-"""The result tracker: responses to writes, kept by request id for retries. See write_results.pxd."""
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t
-from libc.string cimport memcpy
+"""The result tracker: responses to writes, built from their COMMITs and kept by request id. A retried write gets the
+response of its first attempt, from whichever replica leads by then.
 
-from kudu_storage._native.applying.applier cimport KIND_COUNT
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_varint, buffer_free
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
-from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_WRITE, LogEntry, next_entry
-from kudu_storage._native.wal.row_results cimport next_result
-from kudu_storage._native.wal.segment cimport BatchChunk
+X1  Each replica notes each write that it applies or replays, so all know the same.
+X2  A request is new, completed or stale, and never new again while its client is known. It becomes stale when its client has
+    said that it has the response, or RESPONSE_S after it was applied.
+X3  A client is forgotten CLIENT_S after its last write.
+X4  Long responses take about twice LONG_BYTES_KEPT at most. Beyond that the oldest become stale early, each by itself.
+Times are those of operations. The GIL guards the table: nothing here lets go of it in the middle of a change.
+"""
 
 cdef enum:
     RESPONSE_S = 600            # Kudu's --remember_responses_ttl_ms
     CLIENT_S = 3600             # and --remember_clients_ttl_ms
     SWEEP_S = 60
-    SHORT_BYTES_MAX = 256
+    SHORT_RESULT_BYTES_MAX = 256
     LONG_BYTES_KEPT = 50 << 20  # the longest response fits
     STUB_BYTES = 8              # of a response that became stale early: its timestamp
 
@@ -45,10 +41,12 @@ cdef inline bytes _bytes(Slice data):
 
 
 cdef Slice request_id_of(Slice message) noexcept nogil:
+    """The RequestIdPB of a ReplicateMsg; its data is NULL where there is none."""
     return _field(message, 8)
 
 
 cdef Slice verdicts_of(Slice request) noexcept nogil:
+    """Those of a logged WriteRequestPB (conditional_writes.proto); empty where there are none."""
     return _field(request, 2002)
 
 
@@ -66,7 +64,11 @@ def request_key(bytes request_id not None):
 
 cdef void put_response(ByteBuffer* out, Slice results, Slice verdicts, uint64_t timestamp,
                        const WriteMetrics* metrics) noexcept nogil:
-    """per_row_errors = 2 {row_index = 1, error = 2} | resource_metrics = 4 | timestamp = 3, last for timestamp_of()"""
+    """Appends a WriteResponsePB. `results`: a TxResultPB, empty where no row failed. `metrics` may be NULL.
+    `verdicts`: the part of the response that the leader has decided. Its row errors replace those of the same rows.
+
+    per_row_errors = 2 {row_index = 1, error = 2} | resource_metrics = 4 | timestamp = 3, last for timestamp_of()
+    """
     cdef Cursor cursor = cursor_of(results.data, results.size)
     cdef Slice result, status
     cdef uint64_t row = 0
@@ -150,10 +152,10 @@ cdef _Client _client(WriteResults self, bytes client_id, int64_t stale_below, ui
     return client
 
 
-cdef int _count(WriteResults self, bytes response) except -1:
+cdef int _count_response(WriteResults self, bytes response) except -1:
     """X4, for a response that was added."""
     cdef _Client client
-    if len(response) > SHORT_BYTES_MAX:
+    if len(response) > SHORT_RESULT_BYTES_MAX:
         self.long_bytes += len(response)
     if self.long_bytes <= 2 * LONG_BYTES_KEPT:
         return 0
@@ -161,7 +163,7 @@ cdef int _count(WriteResults self, bytes response) except -1:
     for client_id, client in self.clients.copy().items():
         client.prune(0)
         found += [(timestamp_of(kept), client_id, number) for number, kept in client.responses.items()
-                  if len(kept) > SHORT_BYTES_MAX]
+                  if len(kept) > SHORT_RESULT_BYTES_MAX]
     self.long_bytes = 0
     for _, client_id, number in sorted(found, reverse=True):
         client = self.clients[client_id]
@@ -174,6 +176,10 @@ cdef int _count(WriteResults self, bytes response) except -1:
 
 
 cdef class WriteResults:
+    cdef dict clients               # by id
+    cdef uint64_t swept             # when what is too old was dropped last
+    cdef Py_ssize_t long_bytes      # of long responses; those dropped since they were last counted are still in it
+
     def __cinit__(self):
         self.clients = {}
 
@@ -196,7 +202,7 @@ cdef class WriteResults:
             client.prune(0)
         if timestamp > self.swept + SWEEP_S * SECOND:
             self.sweep(timestamp)
-        return _count(self, response)
+        return _count_response(self, response)
 
     def sweep(self, uint64_t now):
         cdef _Client client
@@ -225,7 +231,7 @@ cdef class WriteResults:
     def remember(self, bytes client_id not None, int64_t stale_below, uint64_t heard, dict responses not None):
         _client(self, client_id, stale_below, heard).responses.update(responses)
         for response in responses.values():
-            _count(self, response)
+            _count_response(self, response)
 
 
 # -- of a whole log ----------------------------------------------------------------------------------------------------

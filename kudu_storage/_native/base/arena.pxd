@@ -5,10 +5,6 @@ leaves cost against pointers and reaches 32 GiB, after which allocation fails as
 none. One writer at a time; any number of readers may follow references that were published to them (atomics.pxd): the
 table of chunks is replaced when it grows, and old tables stay until the end.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
-
-from kudu_storage._native.base.atomics cimport load_pointer
 
 cdef enum:
     ARENA_UNIT_SHIFT = 3

@@ -3,12 +3,6 @@
 Chunks are mapped from the kernel, not taken from malloc, whose heaps they would fragment. So a first chunk is resident
 only as far as it is used, and a freed arena leaves the process, except for the chunks that are kept as spares.
 """
-from libc.stdint cimport int64_t, uintptr_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy, memset
-from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
-
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_exchange, kudu_load, load_pointer, store_pointer
 
 cdef extern from * nogil:
     """

@@ -3,11 +3,6 @@
 A device takes the first free slot and keeps it. Those beyond the last slot share that one, so they are paced more often
 than they need.
 """
-from libc.math cimport INFINITY
-from libc.stdint cimport int64_t
-
-from kudu_storage._native.base.atomics cimport kudu_load, kudu_store
-from kudu_storage._native.base.posix cimport monotonic_us
 
 cdef enum:
     SLOT_COUNT = 64

@@ -2,8 +2,6 @@
 
 All are malloc's: any buffer may be given here instead of freed, and one from here freed or resized. From any thread.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
 
 # At least `size` bytes, that hold anything. NULL: no memory. `capacity` (unless NULL): how many there really are.
 cdef uint8_t* pool_take(size_t size, size_t* capacity) noexcept nogil

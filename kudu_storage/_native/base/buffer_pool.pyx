@@ -7,12 +7,6 @@ Buffers lie in lists by size, eight lists for each power of two, so that at most
  K3  A thread that finds the lock taken goes on to malloc or free, so a lock that a fork left taken does no harm.
 Builds with AddressSanitizer keep nothing, so that each buffer's end and end of life are watched.
 """
-from libc.stdint cimport int64_t
-from libc.stdlib cimport calloc, free, malloc, realloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
-from kudu_storage._native.base.posix cimport pthread_mutex_init, pthread_mutex_t, pthread_mutex_unlock
 
 cdef extern from "<malloc.h>" nogil:
     size_t malloc_usable_size(void* buffer)

@@ -1,6 +1,4 @@
 """The cipher of encrypted files. The layout is in docs/formats/encryption.md. All functions are thread-safe."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t
 
 cdef enum:
     ENCRYPTION_HEADER_BYTES = 64

@@ -2,15 +2,6 @@
 
 The library is looked up when the first key is made, so neither the build nor a program without encryption needs it.
 """
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.errno cimport EBADMSG, EINTR, ENOMEM, errno
-from libc.string cimport memcpy, memset
-from posix.dlfcn cimport RTLD_LOCAL, RTLD_NOW, dlopen, dlsym
-
-import os
-
-from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, Unsupported
 
 cdef extern from "<sys/random.h>" nogil:
     Py_ssize_t getrandom(void* data, size_t size, unsigned int flags)

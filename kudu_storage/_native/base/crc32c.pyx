@@ -2,11 +2,6 @@
 
 The engines are in crc32c_engine.h. The choice is made once, at import; only tests change it.
 """
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
-
-from kudu_storage.errors import InvalidArgument
 
 cdef extern from "crc32c_engine.h" nogil:
     ctypedef uint32_t (*kudu_crc_fn)(uint32_t reg, const uint8_t* data, size_t size) noexcept nogil

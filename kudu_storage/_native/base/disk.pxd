@@ -3,8 +3,6 @@
 All writes, syncs and renames of the log and of the block stores go through a DiskOps, so that tests can fail the k-th call and compute what a crash
 would have left. Calls return 0, a descriptor or a count, or -errno; they become exceptions on the caller's thread only.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t
 
 cdef extern from "<sys/uio.h>" nogil:
     struct iovec:

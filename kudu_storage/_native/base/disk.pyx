@@ -1,12 +1,4 @@
 """The real file system behind the DiskOps table of disk.pxd. Tests substitute testing/recording_disk.pyx."""
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from libc.errno cimport EINTR, EIO, EMFILE, ENFILE, ENOSPC, errno
-from libc.string cimport memcpy
-
-import os
-
-from kudu_storage._native.base.awaited import awaited_ago_s
-from kudu_storage.errors import DiskError
 
 cdef double AWAITED_S = 0.1         # after a sync of a log, the next one is expected for so long
 
@@ -50,7 +42,7 @@ cdef extern from * nogil:
     #include <time.h>
     #include <unistd.h>
     /* renameat2() with RENAME_EXCHANGE, which not every C library declares */
-    static int kudu_exchange(const char* one, const char* other) {
+    static int kudu_exchange_names(const char* one, const char* other) {
         return (int) syscall(SYS_renameat2, AT_FDCWD, one, AT_FDCWD, other, 2);
     }
     /* Lets the kernel write 16 bytes there, which makes the page writable or fails with EFAULT. No call does it faster. */
@@ -58,7 +50,7 @@ cdef extern from * nogil:
         return (int) syscall(SYS_clock_gettime, CLOCK_MONOTONIC_COARSE, address);
     }
     """
-    int kudu_exchange(const char* one, const char* other)
+    int kudu_exchange_names(const char* one, const char* other)
     int kudu_touch(void* address)
 
 
@@ -304,7 +296,7 @@ cdef class Disk:
         cdef const char* second = encoded_other
         cdef int status
         with nogil:
-            status = 0 if kudu_exchange(first, second) == 0 else -errno
+            status = 0 if kudu_exchange_names(first, second) == 0 else -errno
         self._checked(status, "replace", other)
 
     def remove_dir(self, str path not None):

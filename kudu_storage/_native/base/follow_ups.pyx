@@ -9,7 +9,6 @@ U2  For each callback at most FOLLOW_UPS_MAX are called. The rest waits for the 
 U3  Those of follow_up_first() precede all others, and are called as soon as FIRST_MAX of them wait. So responses leave
     in runs: alternating between a handler and the kernel's network stack would slow both down.
 """
-from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
 
 cdef extern from *:
     """

@@ -2,7 +2,6 @@
 
 Only glibc's malloc can be tuned and measured. With another one, these functions do nothing and report nothing.
 """
-from libc.stddef cimport size_t
 
 cdef extern from * nogil:
     """

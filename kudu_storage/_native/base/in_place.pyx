@@ -1,5 +1,4 @@
 """Prepares small files so that a full disk cannot refuse later writes to them. No call changes a file's content."""
-from libc.stdint cimport int64_t
 
 cdef extern from * nogil:
     """
@@ -14,11 +13,9 @@ cdef extern from * nogil:
     }
     """
     bint kudu_is_on_btrfs(int fd)
-    int fallocate(int fd, int mode, int64_t offset, int64_t size)
     int ioctl(int fd, unsigned long request, ...)
     const unsigned long FS_IOC_GETFLAGS, FS_IOC_SETFLAGS
     enum: FS_NOCOW_FL
-    enum: FALLOC_FL_KEEP_SIZE
 
 
 def is_on_btrfs(int fd):

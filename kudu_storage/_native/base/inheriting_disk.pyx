@@ -1,11 +1,4 @@
 """A disk whose new files get the owner and the permissions of a model, so that all who may write that may write them too."""
-from libc.errno cimport EEXIST
-from libc.string cimport memcpy
-from posix.fcntl cimport O_CREAT, O_EXCL
-from posix.stat cimport fchmod
-from posix.unistd cimport fchown, geteuid
-
-from kudu_storage._native.base.disk cimport Disk, DiskOps
 
 cdef extern from "<fcntl.h>":
     enum: O_NOFOLLOW
@@ -20,11 +13,10 @@ cdef struct Model:
     const char* acl         # owned by the disk
     size_t acl_bytes
 
-cdef const DiskOps* REAL = Disk().ops       # a static table, whose functions ignore their context
 cdef DiskOps INHERITING
 
 
-cdef int _open(void* context, const char* path, int flags) noexcept nogil:
+cdef int _open_inheriting(void* context, const char* path, int flags) noexcept nogil:
     cdef const Model* model = <const Model*> context
     cdef unsigned int mode = model.mode
     cdef int fd
@@ -44,8 +36,8 @@ cdef int _open(void* context, const char* path, int flags) noexcept nogil:
     return fd
 
 
-memcpy(&INHERITING, REAL, sizeof(DiskOps))
-INHERITING.open = _open
+memcpy(&INHERITING, &REAL, sizeof(DiskOps))
+INHERITING.open = _open_inheriting
 
 
 cdef class InheritingDisk(Disk):

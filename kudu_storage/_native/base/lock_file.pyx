@@ -4,19 +4,9 @@ A lock belongs to an open file, which a fork shares: it would outlive a parent t
 So the child closes its copies within fork() itself, in any caller. Descriptors are listed from the call that opens them on,
 and no thread forks in between. What a fork without handlers makes (vfork, posix_spawn) runs exec(), which closes them.
 """
-from libc.errno cimport errno
-from libc.string cimport memset
-
-from kudu_storage._native.base.posix cimport (
-    pthread_atfork, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock,
-)
-
-import os
 
 cdef extern from "<fcntl.h>" nogil:
-    int c_open "open"(const char* path, int flags, ...)
     int fcntl(int fd, int command, ...)
-    enum: O_CLOEXEC
     enum: F_OFD_SETLK
     enum: F_UNLCK
     struct c_flock "flock":
@@ -25,9 +15,6 @@ cdef extern from "<fcntl.h>" nogil:
 cdef extern from "<sys/file.h>" nogil:
     int lock_whole "flock"(int fd, int operation)
     enum: LOCK_UN
-
-cdef extern from "<unistd.h>" nogil:
-    int c_close "close"(int fd)
 
 cdef struct Held:
     int fd                  # -1: closed
@@ -59,7 +46,7 @@ pthread_mutex_init(&_mutex, NULL)
 pthread_atfork(_before_fork, _after_fork_in_parent, _after_fork_in_child)
 
 
-cdef int _open(Held* held, const char* path, int flags, int mode) noexcept nogil:
+cdef int _open_held(Held* held, const char* path, int flags, int mode) noexcept nogil:
     """0 or errno."""
     global _first
     cdef int error = 0
@@ -105,7 +92,7 @@ cdef class LockFile:
         cdef int error
         self.held.fd = -1
         with nogil:
-            error = _open(&self.held, name, flags, mode)
+            error = _open_held(&self.held, name, flags, mode)
         if error:
             raise OSError(error, os.strerror(error), path)
 

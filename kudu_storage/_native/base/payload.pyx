@@ -1,12 +1,4 @@
 """Validation of payloads. NumPy and ctypes scalars are buffers too, but are rejected: 5 would be stored as eight bytes."""
-from collections.abc import Mapping
-
-from cpython.buffer cimport PyBUF_FULL_RO, PyBuffer_IsContiguous, PyBuffer_Release, PyObject_CheckBuffer, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_Check, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.unicode cimport PyUnicode_Check
-from libc.string cimport strchr
-
-from kudu_storage.errors import WrongType
 
 
 cdef bint _is_number(payload, const Py_buffer* view) except *:

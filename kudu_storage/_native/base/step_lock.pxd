@@ -1,5 +1,6 @@
 """The C interface of StepLock, for native code that forms a critical section."""
 
+
 cdef class StepLock:
     cdef void* _lock
     cdef unsigned long _owner       # 0: no thread; written by the thread that has the lock

@@ -8,23 +8,6 @@ comes between having a lock and knowing of it.
 
 All of them work between the system's threads and greenlets, whatever gevent has patched.
 """
-import _thread
-import os
-import sys
-import threading
-
-from cpython.exc cimport PyErr_CheckSignals
-from libc.errno cimport EMFILE, ENFILE
-from libc.math cimport INFINITY, ceil
-from libc.stdint cimport uint64_t
-from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
-
-from kudu_storage._native.base.uninterrupted cimport close_window, open_window
-
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
-from kudu_storage.errors import CalledWithin
-from kudu_storage.process.event_waiter import EventWaiter
-
 
 cdef extern from "Python.h":
     ctypedef void* PyThread_type_lock
@@ -32,7 +15,6 @@ cdef extern from "Python.h":
         PY_LOCK_FAILURE
         PY_LOCK_ACQUIRED
         PY_LOCK_INTR
-    unsigned long PyThread_get_thread_ident() nogil
     PyThread_type_lock PyThread_allocate_lock() nogil
     void PyThread_free_lock(PyThread_type_lock) nogil
     PyLockStatus PyThread_acquire_lock_timed(PyThread_type_lock, long long microseconds, int intr_flag) nogil

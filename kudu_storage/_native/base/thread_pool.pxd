@@ -3,7 +3,6 @@
 A Job is part of what it works on, which must live until `run` has it. Whose job it is gives it to the pool once at a time:
 `listed` is for it to remember that, and the pool does not touch it.
 """
-from libc.stdint cimport int64_t
 
 cdef struct Job:
     void (*run)(Job* job) noexcept nogil    # in a thread of the pool, which does not use the job afterwards

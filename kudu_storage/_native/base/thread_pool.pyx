@@ -5,14 +5,6 @@ P2  What is due goes first, then jobs in the order in which they were given, the
 P3  The mutex is held for list operations only.
 P4  In the child of a fork there is no thread and no job: they were the parent's.
 """
-from libc.string cimport memset
-
-from kudu_storage._native.base.posix cimport (
-    CLOCK_MONOTONIC, SIG_SETMASK, monotonic_us, pthread_atfork, pthread_cond_init, pthread_cond_signal, pthread_cond_t,
-    pthread_cond_timedwait, pthread_cond_wait, pthread_condattr_init, pthread_condattr_setclock, pthread_condattr_t,
-    pthread_create, pthread_detach, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock,
-    pthread_sigmask, pthread_t, sigfillset, sigset_t, timespec, timespec_of,
-)
 
 cdef enum:
     THREADS_MAX = 4
@@ -87,7 +79,7 @@ cdef void _add_thread() noexcept nogil:
     # Signals are for the threads that Python knows.
     sigfillset(&everything)
     pthread_sigmask(SIG_SETMASK, &everything, &before)
-    if pthread_create(&thread, NULL, _thread, NULL) == 0:
+    if pthread_create(&thread, NULL, _pool_thread, NULL) == 0:
         pthread_detach(thread)
         POOL.threads += 1
     pthread_sigmask(SIG_SETMASK, &before, NULL)
@@ -187,7 +179,7 @@ cdef Job* _next_job(bint* is_aside) noexcept nogil:
     return job
 
 
-cdef void* _thread(void* nothing) noexcept nogil:
+cdef void* _pool_thread(void* nothing) noexcept nogil:
     cdef Job* job
     cdef bint is_aside
     while True:

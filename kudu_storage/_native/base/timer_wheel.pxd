@@ -1,6 +1,4 @@
 """Declares the timer wheel. See timer_wheel.pyi."""
-cimport cython
-from libc.stdint cimport int64_t
 
 
 @cython.final

@@ -1,14 +1,11 @@
-# cython: boundscheck=True, nonecheck=True
 """A timer wheel: the deadlines of many RPCs or proposals, watched by one timer of the event loop."""
-cimport cython
-from libc.stdint cimport INT64_MAX, int64_t
-
-from kudu_storage._native.base.loop_time cimport loop_time
 
 cdef double DEADLINE_MAX = 1e12     # later ones count as this, so that their tick fits into 64 bits
 
 
 @cython.final
+@cython.boundscheck(True)
+@cython.nonecheck(True)
 cdef class TimerWheel:
     """Expires keys at their deadlines. See timer_wheel.pyi."""
 

@@ -26,16 +26,6 @@ SystemExit, a soft time limit) comes out there. A change of files and memory tha
 
 Waits for disks and other threads belong outside, or into windows: Ctrl-C does not end what is inside.
 """
-import _signal
-import _thread
-import functools
-import os
-import threading
-
-from cpython.exc cimport PyErr_CheckSignals
-from cpython.object cimport PyCallable_Check, PyObject
-from libc.string cimport memcmp
-
 
 cdef extern from "Python.h":
     unsigned long PyThread_get_thread_ident() nogil
@@ -58,16 +48,13 @@ cdef extern from *:
 
 cdef extern from "signal.h" nogil:
     int NSIG
-    int SIG_BLOCK, SIG_SETMASK
-    ctypedef struct sigset_t:
-        pass
+    int SIG_BLOCK
     struct sigaction_t "sigaction":
         void (*sa_handler)(int) noexcept
         sigset_t sa_mask
         int sa_flags
     int sigemptyset(sigset_t *signals)
     int sigaddset(sigset_t *signals, int signum)
-    int pthread_sigmask(int how, const sigset_t *signals, sigset_t *old)
     int sigaction(int signum, const sigaction_t *act, sigaction_t *old)
 
 
@@ -321,6 +308,10 @@ cdef void _mark_seen() noexcept:
 
 
 cdef int open_window() except -1:
+    """As `with interruptible:`. Each open_window() that returned is followed by close_window(), in the same thread.
+    Nothing of Python may run between a wait's success and close_window(): what was waited for would be lost to an
+    exception.
+    """
     global _depth, _had_window
     cdef object first
     if not _stands_in or PyThread_get_thread_ident() != _main_thread:

@@ -6,15 +6,6 @@ Prefix:  group varint (count, ordinal, restart interval, 0) | entries | u32 rest
          nothing, which is where a reader may start; the first entry is not in the list.
 Group varint: a byte with four lengths - 1 of 2 bits, the first number's on top, then four little-endian numbers.
 """
-from libc.stdlib cimport free, realloc
-from libc.string cimport memcmp, memcpy, memset
-
-from kudu_storage._native.base.byte_buffer cimport (
-    buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_append_varint, buffer_free,
-)
-from kudu_storage._native.encoding.cursor cimport Cursor, read_varint
-
-from kudu_storage.errors import BadFormat
 
 cdef enum:
     PLAIN_HEADER_BYTES = 12
@@ -89,6 +80,7 @@ cdef inline int bad_plain(PlainBlock* block, const char* why) noexcept nogil:
 
 
 cdef int plain_open(PlainBlock* block, const uint8_t* payload, size_t size) noexcept nogil:
+    """0, or -1 with `why`."""
     cdef uint32_t i, offsets_at, count, falls = 0
     cdef const uint8_t* pos
     cdef const uint8_t* end = payload + size
@@ -140,6 +132,7 @@ cdef void plain_writer_free(PlainWriter* writer) noexcept nogil:
 
 
 cdef int plain_writer_add(PlainWriter* writer, const uint8_t* value, size_t size) noexcept nogil:
+    """0, -1: memory."""
     cdef uint32_t offset
     cdef uint8_t[12] header
     if writer.data.size == 0:
@@ -231,6 +224,7 @@ cdef int prefix_open(PrefixBlock* block, const uint8_t* payload, size_t size) no
 
 
 cdef int prefix_next(PrefixBlock* block) noexcept nogil:
+    """Into `value`."""
     cdef Cursor cursor
     cdef uint64_t shared, rest
     cursor.pos = block.pos
@@ -251,7 +245,10 @@ cdef int prefix_next(PrefixBlock* block) noexcept nogil:
 
 
 cdef int prefix_seek(PrefixBlock* block, uint32_t index) noexcept nogil:
-    """Goes on from where it is when that is nearer than the restart point before `index`."""
+    """The next prefix_next gives `index`.
+
+    Goes on from where it is when that is nearer than the restart point before `index`.
+    """
     cdef uint32_t restart = 0, offset
     if index > block.count:
         return bad_prefix(block, b"the requested rows are outside the prefix block")

@@ -1,8 +1,4 @@
 """Bitshuffle + LZ4 in the framing of Kudu's BIT_SHUFFLE blocks, decoded piece by piece. See bitshuffle.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 
 cdef enum:
     BSHUF_PIECE_BYTES_MAX = 8192

@@ -8,14 +8,6 @@ wants few rows pays for few, and a reader that wants all decodes in the first-le
 A decompressed piece is one row of bits for each bit of the elements. Single elements are read from those rows, and ranges
 of integers are compared on them, without transposing the piece.
 """
-from libc.stdint cimport uint16_t
-from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memchr, memcpy, memset
-
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_fixed32, buffer_free, buffer_reserve
-from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef extern from "bitshuffle_engine.h" nogil:
     ctypedef void (*kudu_bshuf_rows_fn)(const uint8_t* rows, size_t stride, uint8_t* plane, size_t first,
@@ -231,7 +223,7 @@ cdef void shuffled_free(ShuffledBlock* block) noexcept nogil:
     memset(block, 0, sizeof(ShuffledBlock))
 
 
-cdef inline int bad(ShuffledBlock* block, const char* why) noexcept nogil:
+cdef inline int bad_shuffle(ShuffledBlock* block, const char* why) noexcept nogil:
     block.why = why
     return -1
 
@@ -241,12 +233,12 @@ cdef int reserve_starts(ShuffledBlock* block, uint64_t pieces) noexcept nogil:
     if block.scratch == NULL:
         block.scratch = <uint8_t*> malloc(3 * BSHUF_PIECE_BYTES_MAX)
         if block.scratch == NULL:
-            return bad(block, b"out of memory")
+            return bad_shuffle(block, b"out of memory")
     if pieces <= block.starts_capacity:
         return 0
     grown = <uint32_t*> realloc(block.starts, pieces * sizeof(uint32_t))
     if grown == NULL:
-        return bad(block, b"out of memory")
+        return bad_shuffle(block, b"out of memory")
     block.starts = grown
     block.starts_capacity = <uint32_t> pieces
     return 0
@@ -258,7 +250,7 @@ cdef int shuffled_open(ShuffledBlock* block, const uint8_t* payload, size_t size
     block.piece_count = 0
     block.held = 0
     if size < HEADER_BYTES:
-        return bad(block, b"a bitshuffle block is shorter than its header")
+        return bad_shuffle(block, b"a bitshuffle block is shorter than its header")
     block.ordinal = little_endian(payload)
     block.count = little_endian(payload + 4)
     block.padded = little_endian(payload + 12)
@@ -266,29 +258,29 @@ cdef int shuffled_open(ShuffledBlock* block, const uint8_t* payload, size_t size
     block.data = payload + HEADER_BYTES
     block.size = size - HEADER_BYTES
     if little_endian(payload + 8) != size:
-        return bad(block, b"a bitshuffle block's size field does not match its size")
+        return bad_shuffle(block, b"a bitshuffle block's size field does not match its size")
     if block.padded != ((block.count + 7) & ~<uint64_t> 7):
-        return bad(block, b"a bitshuffle block's padded count does not match its value count")
+        return bad_shuffle(block, b"a bitshuffle block's padded count does not match its value count")
     if not known_width(block.width):
-        return bad(block, b"a bitshuffle block's element size is not 1, 2, 4, 8 or 16")
+        return bad_shuffle(block, b"a bitshuffle block's element size is not 1, 2, 4, 8 or 16")
     block.piece_elements = elements_of_piece(block.width)
     pieces = (block.padded + block.piece_elements - 1) // block.piece_elements
     # Each piece takes at least its length field and one byte: the number of pieces is bounded before it is allocated.
     if pieces * (PIECE_LENGTH_BYTES + 1) > block.size:
-        return bad(block, b"a bitshuffle block is too short for its value count")
+        return bad_shuffle(block, b"a bitshuffle block is too short for its value count")
     if reserve_starts(block, pieces):
         return -1
     for piece in range(pieces):
         if block.size - at < PIECE_LENGTH_BYTES:
-            return bad(block, b"a chunk of a bitshuffle block is truncated")
+            return bad_shuffle(block, b"a chunk of a bitshuffle block is truncated")
         block.starts[piece] = <uint32_t> at
         length = big_endian(block.data + at)
         at += PIECE_LENGTH_BYTES
         if length > block.size - at:
-            return bad(block, b"a chunk of a bitshuffle block is truncated")
+            return bad_shuffle(block, b"a chunk of a bitshuffle block is truncated")
         at += length
     if at != block.size:
-        return bad(block, b"a bitshuffle block has trailing bytes after its last chunk")
+        return bad_shuffle(block, b"a bitshuffle block has trailing bytes after its last chunk")
     block.piece_count = <uint32_t> pieces
     block.held = block.piece_count
     return 0
@@ -313,7 +305,7 @@ cdef int hold_rows(ShuffledBlock* block, uint32_t piece) noexcept nogil:
         return 0
     block.held = block.piece_count
     if not decompress(at + PIECE_LENGTH_BYTES, big_endian(at), held_rows(block), piece_size(block, piece) * block.width):
-        return bad(block, b"a chunk of a bitshuffle block does not decompress to the expected size")
+        return bad_shuffle(block, b"a chunk of a bitshuffle block does not decompress to the expected size")
     block.held = piece
     block.picked_count = 0
     block.has_elements = False
@@ -331,7 +323,7 @@ cdef int shuffled_read(ShuffledBlock* block, uint64_t first, uint64_t count, uin
     cdef uint64_t inside, taken, size, i
     cdef uint32_t piece
     if first > block.count or count > block.count - first:
-        return bad(block, b"the requested rows are outside the bitshuffle block")
+        return bad_shuffle(block, b"the requested rows are outside the bitshuffle block")
     while count:
         piece = <uint32_t> (first // block.piece_elements)
         inside = first - piece * block.piece_elements
@@ -361,7 +353,7 @@ cdef int shuffled_keep_range(ShuffledBlock* block, uint64_t first, uint64_t coun
     cdef uint8_t* marks = spare(block)
     cdef uint8_t* at_most = marks + BSHUF_PIECE_BYTES_MAX // 2
     if first > block.count or count > block.count - first:
-        return bad(block, b"the requested rows are outside the bitshuffle block")
+        return bad_shuffle(block, b"the requested rows are outside the bitshuffle block")
     while count:
         piece = <uint32_t> (first // block.piece_elements)
         inside = first - piece * block.piece_elements
@@ -392,9 +384,9 @@ cdef int shuffled_read_u32(ShuffledBlock* block, uint64_t first, uint64_t count,
     if block.width == 4:
         return shuffled_read(block, first, count, <uint8_t*> target)
     if block.width > 4:
-        return bad(block, b"dictionary codewords are wider than 4 bytes")
+        return bad_shuffle(block, b"dictionary codewords are wider than 4 bytes")
     if first > block.count or count > block.count - first:
-        return bad(block, b"the requested rows are outside the bitshuffle block")
+        return bad_shuffle(block, b"the requested rows are outside the bitshuffle block")
     while count:
         piece = <uint32_t> (first // block.piece_elements)
         inside = first - piece * block.piece_elements
@@ -462,7 +454,7 @@ cdef int shuffled_write(ByteBuffer* out, uint8_t* elements, uint64_t count, uint
 
 
 # -- for tests ---------------------------------------------------------------------------------------------------------
-def encode(data, int width, ordinal=0):
+def encode_bitshuffle(data, int width, ordinal=0):
     """The BIT_SHUFFLE block of the elements in `data`, `width` bytes each."""
     cdef bytes source = bytes(data)
     cdef ByteBuffer out, elements
@@ -482,7 +474,7 @@ def encode(data, int width, ordinal=0):
         buffer_free(&elements)
 
 
-def decode(block, first=0, count=None):
+def decode_bitshuffle(block, first=0, count=None):
     """Elements first .. first + count (all) of a BIT_SHUFFLE block, as stored."""
     cdef bytes source = bytes(block)
     cdef ShuffledBlock opened

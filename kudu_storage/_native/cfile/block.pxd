@@ -1,12 +1,4 @@
 """Decodes ranges of rows from one data block of a column file into column buffers. See block.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.binary_block cimport PlainBlock, PrefixBlock
-from kudu_storage._native.cfile.bitshuffle cimport ShuffledBlock
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.columns.block cimport ColumnBuffers
-from kudu_storage._native.cfile.rle cimport RunReader
 
 cdef enum:          # kudu.EncodingType
     ENCODING_AUTO = 0

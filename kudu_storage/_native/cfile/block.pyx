@@ -7,36 +7,15 @@ Invariants:
  D2  A null cell of a fixed kind is zeros; a null byte string is empty.
  D3  Every codeword is below the dictionary's count before it is followed.
 """
-from libc.stdint cimport int32_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.cfile.binary_block cimport (
-    plain_free, plain_open, prefix_free, prefix_next, prefix_open, prefix_seek,
-)
-from kudu_storage._native.cfile.bitshuffle cimport (
-    shuffled_free, shuffled_init, shuffled_open, shuffled_read, shuffled_read_u32,
-)
-from kudu_storage._native.base.buffer_pool cimport pool_grow
-from kudu_storage._native.base.byte_buffer cimport buffer_free, buffer_reserve
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of, read_varint
-from kudu_storage._native.cfile.rle cimport (
-    bits_set, runs_open, runs_read_bits, runs_read_bools, runs_read_values, runs_skip,
-)
 
 cdef enum:
     DATA_BYTES_MAX = 0x7FFFFFFF
     COUNTS_HEADER_BYTES = 8
 
 
-cdef inline int bad(BlockDecoder* decoder, const char* why) noexcept nogil:
+cdef inline int bad_block(BlockDecoder* decoder, const char* why) noexcept nogil:
     decoder.why = why
     return -1
-
-
-cdef inline uint32_t fixed32(const uint8_t* at) noexcept nogil:
-    cdef uint32_t value
-    memcpy(&value, at, 4)
-    return value
 
 
 cdef void decoder_init(BlockDecoder* decoder, const ValueShape* shape) noexcept nogil:
@@ -57,7 +36,7 @@ cdef int open_counted(BlockDecoder* decoder, const uint8_t* payload, size_t size
     """u32 count | u32 ordinal | values or runs."""
     cdef uint64_t bytes
     if size < COUNTS_HEADER_BYTES:
-        return bad(decoder, b"a block is shorter than its header")
+        return bad_block(decoder, b"a block is shorter than its header")
     decoder.value_count = fixed32(payload)
     decoder.first_row = fixed32(payload + 4)
     decoder.values = payload + COUNTS_HEADER_BYTES
@@ -70,15 +49,15 @@ cdef int open_counted(BlockDecoder* decoder, const uint8_t* payload, size_t size
         return 0
     bytes = (decoder.value_count + 7) // 8 if decoder.shape.is_bool else decoder.value_count * decoder.shape.width
     if bytes != size:
-        return bad(decoder, b"a plain block's size does not match its value count")
+        return bad_block(decoder, b"a plain block's size does not match its value count")
     return 0
 
 
 cdef int open_shuffled(BlockDecoder* decoder, const uint8_t* payload, size_t size, bint codes) noexcept nogil:
     if shuffled_open(&decoder.shuffled, payload, size):
-        return bad(decoder, decoder.shuffled.why)
+        return bad_block(decoder, decoder.shuffled.why)
     if decoder.shuffled.width > 4 if codes else decoder.shuffled.width != decoder.shape.width:
-        return bad(decoder, b"a bitshuffle block's element size does not match the column's type")
+        return bad_block(decoder, b"a bitshuffle block's element size does not match the column's type")
     decoder.value_count = decoder.shuffled.count
     decoder.first_row = decoder.shuffled.ordinal
     return 0
@@ -86,7 +65,7 @@ cdef int open_shuffled(BlockDecoder* decoder, const uint8_t* payload, size_t siz
 
 cdef int open_plain_binary(BlockDecoder* decoder, const uint8_t* payload, size_t size) noexcept nogil:
     if plain_open(&decoder.plain, payload, size):
-        return bad(decoder, decoder.plain.why)
+        return bad_block(decoder, decoder.plain.why)
     decoder.value_count = decoder.plain.count
     decoder.first_row = decoder.plain.ordinal
     return 0
@@ -102,18 +81,18 @@ cdef int open_values(BlockDecoder* decoder, const uint8_t* payload, size_t size)
         return open_plain_binary(decoder, payload, size)
     if encoding == ENCODING_PREFIX:
         if prefix_open(&decoder.prefix, payload, size):
-            return bad(decoder, decoder.prefix.why)
+            return bad_block(decoder, decoder.prefix.why)
         decoder.value_count = decoder.prefix.count
         decoder.first_row = decoder.prefix.ordinal
         return 0
     if size < 4:
-        return bad(decoder, b"a dictionary-coded block is shorter than its header")
+        return bad_block(decoder, b"a dictionary-coded block is shorter than its header")
     decoder.mode = <int> fixed32(payload)
     if decoder.mode == DICT_CODES:
         return open_shuffled(decoder, payload + 4, size - 4, True)
     if decoder.mode == DICT_PLAIN:
         return open_plain_binary(decoder, payload + 4, size - 4)
-    return bad(decoder, b"a dictionary-coded block's mode is neither 1 nor 2")
+    return bad_block(decoder, b"a dictionary-coded block's mode is neither 1 nor 2")
 
 
 cdef inline bint _read_bitmap_header(Cursor* cursor, uint64_t* cells, uint64_t* bitmap_bytes) noexcept nogil:
@@ -137,7 +116,7 @@ cdef int decoder_open(BlockDecoder* decoder, const uint8_t* body, size_t size) n
     decoder.mode = 0
     if decoder.shape.nullable:
         if not _read_bitmap_header(&cursor, &cells, &bitmap_bytes) or cells > <uint64_t> 0xFFFFFFFF:
-            return bad(decoder, b"a nullable block's bitmap is truncated")
+            return bad_block(decoder, b"a nullable block's bitmap is truncated")
         decoder.validity_bytes = cursor.pos
         decoder.validity_size = bitmap_bytes
         runs_open(&decoder.validity, cursor.pos, bitmap_bytes, 1)
@@ -149,7 +128,7 @@ cdef int decoder_open(BlockDecoder* decoder, const uint8_t* body, size_t size) n
     if not decoder.shape.nullable:
         cells = decoder.value_count
     elif decoder.value_count > cells:
-        return bad(decoder, b"a nullable block has more values than cells")
+        return bad_block(decoder, b"a nullable block has more values than cells")
     decoder.row_count = cells
     return 0
 
@@ -160,7 +139,7 @@ cdef int seek_runs(BlockDecoder* decoder, uint64_t first) noexcept nogil:
         runs_open(&decoder.runs, decoder.runs_bytes, decoder.runs_size, decoder.runs.width)
         decoder.runs_at = 0
     if runs_skip(&decoder.runs, first - decoder.runs_at) < 0:
-        return bad(decoder, b"an RLE block ends before its last value")
+        return bad_block(decoder, b"an RLE block ends before its last value")
     decoder.runs_at = first
     return 0
 
@@ -169,10 +148,10 @@ cdef int read_fixed(BlockDecoder* decoder, uint64_t first, uint64_t count, uint8
     cdef uint64_t i
     cdef int failed
     if first > decoder.value_count or count > decoder.value_count - first:
-        return bad(decoder, b"a block has fewer values than its bitmap says")
+        return bad_block(decoder, b"a block has fewer values than its bitmap says")
     if decoder.shape.encoding == ENCODING_BIT_SHUFFLE:
         if shuffled_read(&decoder.shuffled, first, count, target):
-            return bad(decoder, decoder.shuffled.why)
+            return bad_block(decoder, decoder.shuffled.why)
         return 0
     if decoder.shape.encoding == ENCODING_RLE:
         if seek_runs(decoder, first):
@@ -182,7 +161,7 @@ cdef int read_fixed(BlockDecoder* decoder, uint64_t first, uint64_t count, uint8
         else:
             failed = runs_read_values(&decoder.runs, count, target)
         decoder.runs_at = first + count
-        return bad(decoder, b"an RLE block ends before its last value") if failed else 0
+        return bad_block(decoder, b"an RLE block ends before its last value") if failed else 0
     if decoder.shape.is_bool:
         for i in range(first, first + count):
             target[i - first] = (decoder.values[i >> 3] >> (i & 7)) & 1
@@ -215,7 +194,7 @@ cdef int read_plain(BlockDecoder* decoder, uint64_t first, uint64_t count, Colum
     cdef int64_t shift = <int64_t> out.data_bytes - offsets[0]
     cdef uint64_t i
     if column_reserve(out, bytes):
-        return bad(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
+        return bad_block(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
     memcpy(out.data + out.data_bytes, decoder.plain.data + offsets[0], bytes)
     for i in range(count):
         ends[i] = <int32_t> (offsets[i + 1] + shift)
@@ -227,12 +206,12 @@ cdef int read_prefixed(BlockDecoder* decoder, uint64_t first, uint64_t count, Co
                        int32_t* ends) noexcept nogil:
     cdef uint64_t i
     if prefix_seek(&decoder.prefix, <uint32_t> first):
-        return bad(decoder, decoder.prefix.why)
+        return bad_block(decoder, decoder.prefix.why)
     for i in range(count):
         if prefix_next(&decoder.prefix):
-            return bad(decoder, decoder.prefix.why)
+            return bad_block(decoder, decoder.prefix.why)
         if column_reserve(out, decoder.prefix.value.size):
-            return bad(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
+            return bad_block(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
         if decoder.prefix.value.size:
             memcpy(out.data + out.data_bytes, decoder.prefix.value.data, decoder.prefix.value.size)
             out.data_bytes += decoder.prefix.value.size
@@ -248,16 +227,16 @@ cdef uint32_t* read_codewords(BlockDecoder* decoder, uint64_t first, uint64_t co
     cdef uint64_t i
     decoder.codes.size = 0
     if buffer_reserve(&decoder.codes, count * sizeof(uint32_t) + 1):
-        bad(decoder, b"out of memory")
+        bad_block(decoder, b"out of memory")
         return NULL
     codes = <uint32_t*> decoder.codes.data
     if shuffled_read_u32(&decoder.shuffled, first, count, codes):
-        bad(decoder, decoder.shuffled.why)
+        bad_block(decoder, decoder.shuffled.why)
         return NULL
     for i in range(count):
         highest = max(highest, codes[i])
     if count and (dictionary == NULL or highest >= dictionary.count):
-        bad(decoder, b"a codeword is outside the dictionary")
+        bad_block(decoder, b"a codeword is outside the dictionary")
         return NULL
     return codes
 
@@ -279,7 +258,7 @@ cdef int read_coded(BlockDecoder* decoder, uint64_t first, uint64_t count, const
     for i in range(count):
         bytes += offsets[codes[i] + 1] - offsets[codes[i]]
     if column_reserve(out, bytes):
-        return bad(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
+        return bad_block(decoder, b"one batch has more than 2 GiB of binary data, or memory ran out")
     target = out.data + out.data_bytes
     for i in range(count):
         begin = offsets[codes[i]]
@@ -297,7 +276,7 @@ cdef int read_coded(BlockDecoder* decoder, uint64_t first, uint64_t count, const
 cdef int read_strings(BlockDecoder* decoder, uint64_t first, uint64_t count, const Dictionary* dictionary,
                       ColumnBuffers* out, int32_t* ends) noexcept nogil:
     if first > decoder.value_count or count > decoder.value_count - first:
-        return bad(decoder, b"a block has fewer values than its bitmap says")
+        return bad_block(decoder, b"a block has fewer values than its bitmap says")
     if decoder.shape.encoding == ENCODING_PREFIX:
         return read_prefixed(decoder, first, count, out, ends)
     if decoder.mode == DICT_CODES:
@@ -324,7 +303,7 @@ cdef int64_t read_validity(BlockDecoder* decoder, uint64_t first, uint64_t count
         else:
             ones = runs_skip(&decoder.validity, count)
     if ones < 0:
-        return bad(decoder, b"a nullable block's bitmap ends before its last cell")
+        return bad_block(decoder, b"a nullable block's bitmap ends before its last cell")
     decoder.validity_row = first + count
     decoder.validity_ones += <uint64_t> ones
     return ones
@@ -390,7 +369,7 @@ cdef int decoder_read(BlockDecoder* decoder, uint64_t first, uint64_t count, con
     cdef int32_t start
     cdef uint8_t* cells
     if first > decoder.row_count or count > decoder.row_count - first:
-        return bad(decoder, b"the requested rows are outside the block")
+        return bad_block(decoder, b"the requested rows are outside the block")
     if decoder.shape.nullable:
         ones = read_validity(decoder, first, count, out.validity, at, &first_value)
         if ones < 0:
@@ -398,7 +377,7 @@ cdef int decoder_read(BlockDecoder* decoder, uint64_t first, uint64_t count, con
         present = <uint64_t> ones
         if present < count:
             if out.validity == NULL:
-                return bad(decoder, b"a column that is not nullable contains a NULL")
+                return bad_block(decoder, b"a column that is not nullable contains a NULL")
             out.null_count += <int64_t> (count - present)
     elif out.validity != NULL:
         bits_set(out.validity, <uint64_t> at, count, True)
@@ -430,19 +409,19 @@ cdef int decoder_read_codes(BlockDecoder* decoder, uint64_t first, uint64_t coun
     cdef int64_t ones
     cdef const uint32_t* source
     if first > decoder.row_count or count > decoder.row_count - first or decoder.mode != DICT_CODES:
-        return bad(decoder, b"the requested rows are outside the dictionary-coded block")
+        return bad_block(decoder, b"the requested rows are outside the dictionary-coded block")
     if decoder.shape.nullable:
         ones = read_validity(decoder, first, count, validity, at, &first_value)
         if ones < 0:
             return -1
         present = <uint64_t> ones
         if present < count and validity == NULL:
-            return bad(decoder, b"a column that is not nullable contains a NULL")
+            return bad_block(decoder, b"a column that is not nullable contains a NULL")
         null_count[0] += <int64_t> (count - present)
     elif validity != NULL:
         bits_set(validity, <uint64_t> at, count, True)
     if first_value > decoder.value_count or present > decoder.value_count - first_value:
-        return bad(decoder, b"a block has fewer values than its bitmap says")
+        return bad_block(decoder, b"a block has fewer values than its bitmap says")
     source = read_codewords(decoder, first_value, present, dictionary)
     if source == NULL:
         return -1
@@ -463,14 +442,14 @@ cdef int decoder_value(BlockDecoder* decoder, uint64_t row, const Dictionary* di
                        const uint8_t** data, size_t* size) noexcept nogil:
     cdef const uint32_t* codes
     if row >= decoder.value_count or decoder.value_count != decoder.row_count:
-        return bad(decoder, b"the requested rows are outside the block, or a key is NULL")
+        return bad_block(decoder, b"the requested rows are outside the block, or a key is NULL")
     if decoder.shape.width:
         data[0] = scratch
         size[0] = decoder.shape.width
         return read_fixed(decoder, row, 1, scratch)
     if decoder.shape.encoding == ENCODING_PREFIX:
         if prefix_seek(&decoder.prefix, <uint32_t> row) or prefix_next(&decoder.prefix):
-            return bad(decoder, decoder.prefix.why)
+            return bad_block(decoder, decoder.prefix.why)
         data[0] = decoder.prefix.value.data
         size[0] = decoder.prefix.value.size
         return 0

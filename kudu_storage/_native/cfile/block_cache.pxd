@@ -1,8 +1,4 @@
 """Verified, decompressed blocks of column files, shared by all readers of a process. See block_cache.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.posix cimport pthread_mutex_t
 
 # A block in memory. Immutable once published; freed with its last reference, on any thread, without the GIL.
 cdef struct CachedBlock:

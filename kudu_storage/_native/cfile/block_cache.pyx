@@ -12,15 +12,6 @@ its own reference while it decodes a block, so that one visit is one lookup.
      protected_needed_bytes does the same for the protected blocks.
 The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large memory under it.
 """
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memset
-
-from kudu_storage._native.base.atomics cimport kudu_add
-from kudu_storage._native.base.posix cimport (
-    pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
-)
-
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef int64_t _last_file_id = 0
 

@@ -1,9 +1,5 @@
 """The destination of a column file's bytes: a growing range of an open file, written through Disk."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t
 
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.base.disk cimport Disk
 
 cdef class BlockSink:
     cdef readonly Disk disk

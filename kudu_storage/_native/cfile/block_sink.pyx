@@ -3,14 +3,6 @@
 Opens, syncs and closes nothing: the block store that owns the file does, before it records the block. One thread at a
 time.
 """
-from libc.errno cimport ENOMEM, ENOSPC
-
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
-from kudu_storage._native.base.disk cimport iovec
-
-import os
-
-from kudu_storage.errors import DiskError, InvalidArgument
 
 cdef enum:
     PENDING_BYTES_MAX = 262144

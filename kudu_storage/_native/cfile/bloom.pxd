@@ -1,6 +1,4 @@
 """The hash and the bit arithmetic of Kudu's bloom filters. See bloom.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 cdef uint64_t city_hash64(const uint8_t* data, size_t size) noexcept nogil
 

@@ -5,9 +5,6 @@ key, with constants that differ from the published ones, so no library of that n
 (low + i * high mod 2**32) mod bits, where low and high are the hash's halves; bit p is byte p / 8, mask 1 << p % 8.
 A wrong filter loses keys: a missed one means that a duplicate row gets in.
 """
-from libc.string cimport memcpy
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
 
 cdef extern from * nogil:
     """

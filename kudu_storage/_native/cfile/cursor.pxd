@@ -2,14 +2,6 @@
 
 Each column of a scan has a ColumnCursor of its own, which one thread uses at a time.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.cfile.block cimport BlockDecoder, Dictionary
-from kudu_storage._native.cfile.index cimport BlockPointer
-from kudu_storage._native.cfile.reader cimport CFileReader
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBuffers
 
 cdef struct RowRange:
     uint64_t first

@@ -3,23 +3,6 @@
  U1  A block opened for a row starts at that row's entry in the positional index and holds exactly the rows up to the
      next.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.string cimport memset
-
-from kudu_storage._native.cfile.block_cache cimport cached_block_release
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_reserve
-from kudu_storage._native.cfile.block cimport (
-    DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_PREFIX, column_reserve, decoder_free, decoder_init, decoder_mean_bytes,
-    decoder_open, decoder_read, decoder_read_codes, decoder_value, has_codewords,
-)
-from kudu_storage._native.cfile.index cimport compare_bytes, flat_at_or_before, flat_pointer
-from kudu_storage._native.cfile.reader cimport FAIL_FORMAT, dictionary_of
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, block_init_column, block_new, block_release,
-)
-
-from kudu_storage.schema.schema import ColumnSchema, Schema
-from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     READ_AHEAD_BYTES = 1048576

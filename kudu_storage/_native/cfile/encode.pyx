@@ -4,27 +4,10 @@ When a block is full follows Kudu's rules, so that files come out as large as it
 all others when what they would take passes the target size. A dictionary that passes its own ends its block at once,
 and the blocks behind are plain.
 """
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy, memset
-
-from kudu_storage._native.cfile.binary_block cimport (
-    plain_writer_add, plain_writer_finish, plain_writer_free, plain_writer_reset, plain_writer_value, prefix_writer_add,
-    prefix_writer_finish, prefix_writer_free, prefix_writer_reset,
-)
-from kudu_storage._native.cfile.bitshuffle cimport shuffled_write
-from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.base.byte_buffer cimport (
-    buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_append_varint, buffer_free, buffer_reserve,
-)
-from kudu_storage._native.cfile.block cimport (
-    DICT_CODES, DICT_PLAIN, ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PREFIX, ENCODING_RLE,
-)
-from kudu_storage._native.cfile.rle cimport runs_begin, runs_finish, runs_put
 
 cdef enum:
     SLOTS_FIRST = 1024
     RUN_CHUNK = 512             # values between two looks at an RLE block's size
-    COUNTS_HEADER_BYTES = 8
 
 
 cdef int encoder_init(BlockEncoder* encoder, const ValueShape* shape, size_t block_bytes) noexcept nogil:
@@ -54,6 +37,7 @@ cdef void encoder_free(BlockEncoder* encoder) noexcept nogil:
 
 
 cdef void encoder_reset(BlockEncoder* encoder) noexcept nogil:
+    """Before each block."""
     if encoder.mode == DICT_CODES and dictionary_full(encoder):
         encoder.mode = DICT_PLAIN
     encoder.cell_count = 0
@@ -127,6 +111,7 @@ cdef int put_runs(BlockEncoder* encoder, const uint8_t* values, uint64_t count) 
 
 
 cdef int64_t encoder_add_fixed(BlockEncoder* encoder, const uint8_t* values, uint64_t count) noexcept nogil:
+    """How many of the values were taken (the rest after the block was finished), or -1: out of memory."""
     cdef uint64_t taken = min(count, room(encoder))
     if taken == 0:
         return 0
@@ -183,6 +168,7 @@ cdef int add_coded(BlockEncoder* encoder, const uint8_t* value, size_t size) noe
 
 
 cdef int encoder_add_string(BlockEncoder* encoder, const uint8_t* value, size_t size) noexcept nogil:
+    """1 taken, 0 the block must be finished first, -1 out of memory."""
     cdef int taken
     if encoder.shape.encoding == ENCODING_PREFIX:
         taken = -1 if prefix_writer_add(&encoder.prefix, value, size) else 1
@@ -240,6 +226,7 @@ cdef int finish_codes(BlockEncoder* encoder, uint32_t first_row, ByteBuffer* out
 
 
 cdef int encoder_finish(BlockEncoder* encoder, uint32_t first_row, ByteBuffer* out) noexcept nogil:
+    """Appends the body to `out`; the encoder is then to be reset."""
     if encoder.shape.nullable:
         if runs_finish(&encoder.validity) or buffer_append_varint(out, encoder.cell_count) \
                 or buffer_append_varint(out, encoder.validity_bytes.size) \
@@ -262,7 +249,10 @@ cdef int encoder_finish(BlockEncoder* encoder, uint32_t first_row, ByteBuffer* o
 
 cdef void encoder_edges(const BlockEncoder* encoder, const uint8_t** first, size_t* first_size, const uint8_t** last,
                         size_t* last_size) noexcept nogil:
-    """To be asked before encoder_finish, which may rearrange the values."""
+    """First and last value of the block as they lie in memory; the pointers hold until the reset.
+
+    To be asked before encoder_finish, which may rearrange the values.
+    """
     cdef uint32_t width = encoder.shape.width, code
     if width:
         first_size[0] = width

@@ -1,9 +1,5 @@
 """Nodes of a column file's index trees, and the flat list that a reader makes of a tree's leaves. See
 index.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
 
 cdef struct BlockPointer:
     uint64_t offset

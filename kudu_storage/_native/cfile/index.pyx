@@ -5,14 +5,6 @@
 An internal entry's key is the first key of its child. Leaves of a positional index have the 4-byte big-endian ordinal
 of a block's first row as key; those of a value index a separator: above the block before, not above the block itself.
 """
-from libc.string cimport memcmp, memcpy
-
-from kudu_storage._native.base.byte_buffer cimport (
-    buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_append_varint, buffer_free,
-)
-from kudu_storage._native.encoding.cursor cimport (
-    Cursor, Field, Slice, cursor_left, cursor_of, read_field, read_slice, read_varint,
-)
 
 cdef enum:
     FIELD_COUNT = 1
@@ -21,13 +13,7 @@ cdef enum:
     TYPE_INTERNAL = 1
 
 
-cdef inline uint32_t fixed32(const uint8_t* at) noexcept nogil:
-    cdef uint32_t value
-    memcpy(&value, at, 4)
-    return value
-
-
-cdef inline int bad(IndexNode* node, const char* why) noexcept nogil:
+cdef inline int bad_node(IndexNode* node, const char* why) noexcept nogil:
     node.why = why
     return -1
 
@@ -40,24 +26,24 @@ cdef int node_open(IndexNode* node, const uint8_t* body, size_t size) noexcept n
     cdef uint32_t trailer
     cdef size_t before
     if size < 4:
-        return bad(node, b"an index block is shorter than its trailer's length")
+        return bad_node(node, b"an index block is shorter than its trailer's length")
     trailer = fixed32(body + size - 4)
     if trailer > size - 4:
-        return bad(node, b"an index block's trailer does not fit into it")
+        return bad_node(node, b"an index block's trailer does not fit into it")
     before = size - 4 - trailer
     cursor = cursor_of(body + before, trailer)
     while cursor_left(&cursor):
         if not read_field(&cursor, &field):
-            return bad(node, b"an index block's trailer is malformed")
+            return bad_node(node, b"an index block's trailer is malformed")
         if field.number == FIELD_COUNT and field.wire == 0:
             count = field.value
             counted = True
         elif field.number == FIELD_TYPE and field.wire == 0:
             kind = field.value
     if not counted or kind > TYPE_INTERNAL:
-        return bad(node, b"an index block's trailer lacks its count or type")
+        return bad_node(node, b"an index block's trailer lacks its count or type")
     if count > before // 4:
-        return bad(node, b"an index block is too short for its entry count")
+        return bad_node(node, b"an index block is too short for its entry count")
     node.data = body
     node.count = <uint32_t> count
     node.leaf = kind == TYPE_LEAF
@@ -73,15 +59,15 @@ cdef int node_entry(IndexNode* node, uint32_t index, const uint8_t** key, size_t
     cdef Cursor cursor
     cdef Slice slice
     if index >= node.count:
-        return bad(node, b"an index entry's number is out of range")
+        return bad_node(node, b"an index entry's number is out of range")
     offset = fixed32(node.offsets + <size_t> index * 4)
     if offset >= node.entries_size:
-        return bad(node, b"an index entry lies outside of its block")
+        return bad_node(node, b"an index entry lies outside of its block")
     cursor = cursor_of(node.data + offset, node.entries_size - offset)
     if not read_varint(&cursor, &size) or size > cursor_left(&cursor) or not read_slice(&cursor, size, &slice) \
             or not read_varint(&cursor, &at) or not read_varint(&cursor, &block_size) \
             or block_size > <uint64_t> 0xFFFFFFFF:
-        return bad(node, b"an index entry is truncated")
+        return bad_node(node, b"an index entry is truncated")
     key[0] = slice.data
     key_size[0] = slice.size
     pointer.offset = at

@@ -2,14 +2,6 @@
 
 A CFileReader is immutable after prepare_*() and shared by threads.
 """
-from libc.stdint cimport int64_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.cipher cimport AesKey
-from kudu_storage._native.cfile.block_cache cimport BlockCache, CachedBlock
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.cfile.block cimport Dictionary, ValueShape
-from kudu_storage._native.cfile.index cimport BlockPointer, FlatIndex
-from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef enum:                      # kinds for CFileReader.fail(), which takes -errno too
     FAIL_CHECKSUM = 1

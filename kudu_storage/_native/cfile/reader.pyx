@@ -12,40 +12,6 @@ the path and the offset in it.
      fits, and if its blocks end where its footer begins.
  E5  A reader keeps only its indexes. A dictionary is read when a block of codewords needs it, and the cache bounds it.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.errno cimport EINTR, EIO, errno
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.cipher cimport FileCipher, apply_keystream
-from kudu_storage._native.cfile.binary_block cimport PlainBlock, plain_free, plain_open
-from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, next_file_id
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
-from kudu_storage._native.base.byte_buffer cimport buffer_append_fixed32, buffer_free, buffer_reserve
-from kudu_storage._native.cfile.block cimport (
-    ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PLAIN, ENCODING_PREFIX, ENCODING_RLE, BlockDecoder, decoder_free,
-    decoder_init, decoder_open,
-)
-from kudu_storage._native.cfile.index cimport (
-    IndexNode, flat_append, flat_free, flat_key, flat_pointer, node_entry, node_open,
-)
-from kudu_storage._native.encoding.codec cimport (
-    CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZLIB, codec_can_expand, codec_decompress,
-)
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
-
-import os
-
-from kudu_storage.schema import types as _types
-from kudu_storage.common.limits import (
-    CFILE_BLOCK_BYTES_MAX, CFILE_FOOTER_BYTES_MAX, CFILE_INDEX_DEPTH_MAX, CFILE_ROWS_MAX,
-)
-from kudu_storage.errors import (
-    BadChecksum, BadFormat, DiskError, ForeignFile, InvalidArgument, LimitExceeded, NewerVersion, Truncated,
-    Unsupported,
-)
 
 cdef extern from "<fcntl.h>" nogil:
     int posix_fadvise(int fd, int64_t offset, int64_t size, int advice)
@@ -87,12 +53,6 @@ _FAILURES = {FAIL_CHECKSUM: BadChecksum, FAIL_FORMAT: BadFormat, FAIL_TRUNCATED:
 ENCODINGS = {ENCODING_PLAIN: "PLAIN_ENCODING", ENCODING_PREFIX: "PREFIX_ENCODING", ENCODING_RLE: "RLE",
              ENCODING_DICT: "DICT_ENCODING", ENCODING_BIT_SHUFFLE: "BIT_SHUFFLE"}
 COMPRESSIONS = {CODEC_NONE: "NO_COMPRESSION", CODEC_SNAPPY: "SNAPPY", CODEC_LZ4: "LZ4", CODEC_ZLIB: "ZLIB"}
-
-
-cdef inline uint32_t fixed32(const uint8_t* at) noexcept nogil:
-    cdef uint32_t value
-    memcpy(&value, at, 4)
-    return value
 
 
 cdef int64_t _bytes_read = 0

@@ -5,12 +5,6 @@ ceil(width / 8) bytes, repeated h >> 1 times. There is no total count: the calle
 last literal group is cut short behind its last value (Kudu's) or padded with zeros. A run of no values is refused: a
 reader would never get on.
 """
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_varint, buffer_free
-from kudu_storage._native.encoding.cursor cimport Cursor, read_varint
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     # One header byte holds at most 63 groups; a longer literal run is split, as Kudu does.
@@ -51,6 +45,7 @@ cdef inline uint64_t load_bits(const uint8_t* source, uint64_t at, uint32_t coun
 
 cdef int64_t bits_copy(uint8_t* target, uint64_t at, const uint8_t* source, uint64_t source_at,
                        uint64_t count) noexcept nogil:
+    """Copies `count` bits; returns how many are 1."""
     cdef int64_t ones = 0
     cdef uint64_t bits, word
     cdef uint32_t taken, shift
@@ -122,6 +117,9 @@ cdef int next_run(RunReader* runs) noexcept nogil:
 
 
 cdef int64_t runs_read_bits(RunReader* runs, uint64_t count, uint8_t* bitmap, uint64_t at) noexcept nogil:
+    """Width 1: sets bits at .. at + count of `bitmap` and returns how many are 1; -1: the bytes end too early or are
+    no runs.
+    """
     cdef int64_t ones = 0
     cdef uint64_t taken
     while count:
@@ -146,6 +144,7 @@ cdef int64_t runs_read_bits(RunReader* runs, uint64_t count, uint8_t* bitmap, ui
 
 
 cdef int runs_read_bools(RunReader* runs, uint64_t count, uint8_t* target) noexcept nogil:
+    """Width 1: one byte a value, 0 or 1. 0 or -1."""
     cdef uint64_t taken, i, bit
     while count:
         if runs.repeat_left:
@@ -175,6 +174,7 @@ cdef inline void fill(uint8_t* target, uint64_t value, uint64_t count, size_t by
 
 
 cdef int runs_read_values(RunReader* runs, uint64_t count, uint8_t* target) noexcept nogil:
+    """Other widths: count * width / 8 bytes. 0 or -1."""
     cdef size_t bytes = runs.width >> 3
     cdef uint64_t taken
     while count:
@@ -204,6 +204,7 @@ cdef int runs_read_values(RunReader* runs, uint64_t count, uint8_t* target) noex
 
 
 cdef int64_t runs_skip(RunReader* runs, uint64_t count) noexcept nogil:
+    """Skips; width 1: the number of ones skipped, else 0; or -1."""
     cdef int64_t ones = 0
     cdef uint64_t taken
     while count:
@@ -285,6 +286,7 @@ cdef int flush_group(RunWriter* writer) noexcept nogil:
 
 
 cdef int runs_put(RunWriter* writer, uint64_t value, uint64_t count) noexcept nogil:
+    """0, or -1: out of memory."""
     while count:
         if writer.repeat_count and writer.current == value:
             if writer.repeat_count >= 8:
@@ -322,7 +324,7 @@ cdef int runs_finish(RunWriter* writer) noexcept nogil:
 
 
 # -- for tests ---------------------------------------------------------------------------------------------------------
-def encode(values, int width):
+def encode_rle(values, int width):
     """The runs of unsigned `values` of `width` bits (1, 8, 16, 32 or 64)."""
     cdef RunWriter writer
     cdef ByteBuffer out
@@ -341,7 +343,7 @@ def encode(values, int width):
         buffer_free(&out)
 
 
-def decode(data, int width, count, skip=0):
+def decode_rle(data, int width, count, skip=0):
     """`count` values behind the first `skip`, little-endian bytes (one byte a value for width 1)."""
     cdef bytes source = bytes(data)
     cdef RunReader runs

@@ -1,14 +1,4 @@
 """The writers of column files and bloom files. See writer.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.block_sink cimport BlockSink
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.cfile.block cimport ValueShape
-from kudu_storage._native.cfile.encode cimport BlockEncoder
-from kudu_storage._native.cfile.index cimport BlockPointer, NodeWriter
-from kudu_storage._native.cfile.zone_map cimport ZoneWriter
-from kudu_storage._native.columns.block cimport ColumnBuffers
 
 cdef enum:
     INDEX_LEVELS_MAX = 16

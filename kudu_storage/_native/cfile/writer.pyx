@@ -8,37 +8,6 @@ for the store to drop.
      block's.
  O3  A compressed block is stored raw when its codec saves less than a tenth.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.errno cimport ENOMEM
-from libc.math cimport ceil, log
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.cfile.binary_block cimport common_prefix, plain_writer_finish
-from kudu_storage._native.cfile.bloom cimport bloom_add, city_hash64
-from kudu_storage._native.base.byte_buffer cimport (
-    buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_append_varint, buffer_free, buffer_reserve,
-)
-from kudu_storage._native.cfile.block cimport (
-    ENCODING_AUTO, ENCODING_BIT_SHUFFLE, ENCODING_DICT, ENCODING_PLAIN, ENCODING_PREFIX, ENCODING_RLE,
-)
-from kudu_storage._native.cfile.encode cimport (
-    encoder_add_fixed, encoder_add_nulls, encoder_add_string, encoder_edges, encoder_finish, encoder_free, encoder_full,
-    encoder_init, encoder_reset,
-)
-from kudu_storage._native.cfile.index cimport (
-    node_writer_add, node_writer_finish, node_writer_free, node_writer_reset, node_writer_size,
-)
-from kudu_storage._native.cfile.zone_map cimport zone_writer_add, zone_writer_finish, zone_writer_init, zone_writer_pair
-from kudu_storage._native.encoding.codec cimport CODEC_LZ4, CODEC_NONE, CODEC_SNAPPY, CODEC_ZLIB
-from kudu_storage._native.columns.block cimport KIND_FIXED, ColumnBlock
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
-
-from kudu_storage._native.encoding.codec import compress as _compress_bytes
-from kudu_storage.common.limits import CFILE_BLOCK_BYTES_MAX, CFILE_ROWS_MAX
-from kudu_storage.schema.types import ColumnType
-from kudu_storage.schema import types as _types
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     BLOCK_BYTES_DEFAULT = 262144
@@ -58,7 +27,6 @@ cdef enum:
     TROUBLE_ORDER = 6
     TROUBLE_NOT_MAPPED = 7
 
-cdef uint64_t _block_bytes_max = CFILE_BLOCK_BYTES_MAX
 cdef uint64_t _rows_max = CFILE_ROWS_MAX
 _TROUBLES = {TROUBLE_TOO_LARGE: "a block would be larger than readers accept", TROUBLE_TOO_MANY_ROWS: "too many rows",
              TROUBLE_NULL: "a column that is not nullable contains a NULL",

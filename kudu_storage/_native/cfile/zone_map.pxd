@@ -1,11 +1,4 @@
 """Zone maps: the least and greatest value of each run of rows in a column file. See zone_map.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.cfile.index cimport BlockPointer
-from kudu_storage._native.columns.block cimport ColumnBuffers
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_left, read_slice
 
 cdef enum:
     ZONE_HAS_VALUE = 1          # a cell that is neither NULL nor NaN; only then do the bounds mean anything

@@ -4,22 +4,6 @@
  Z2  A byte string counts by its first ZONE_BOUND_BYTES_MAX bytes. An upper bound of that length is marked as a prefix.
  Z3  The footer has the bounds of the whole file. The zones have a block only if there are several, and if it is small.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.math cimport INFINITY
-from libc.stdint cimport INT64_MAX, INT64_MIN, int32_t
-from libc.string cimport memcmp, memcpy, memset
-
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_byte, buffer_append_fixed32, buffer_free
-from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
-from kudu_storage._native.cfile.binary_block cimport common_prefix
-from kudu_storage._native.columns.integer_bytes cimport read_integer
-from kudu_storage._native.columns.predicates cimport (
-    CELL_BYTES, CELL_INTEGER, CELL_REAL, ORDER_GREATER, ORDER_LESS, CellKind, order_of,
-)
-from kudu_storage._native.encoding.cursor cimport cursor_of, read_fixed32, read_fixed64
-
-from kudu_storage.common.limits import ZONE_MAP_BYTES_MAX
 
 cdef enum:
     VERSION = 1

@@ -9,22 +9,6 @@ Invariants:
  A4  After an error the stream gives the same error for ever; after its end it stays ended.
 The mapping of types and the fields' metadata are described in docs/formats/rows.md.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
-from cpython.ref cimport Py_DECREF, Py_INCREF
-from libc.errno cimport EINVAL, EIO, ENOMEM
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.arrow_abi cimport ARROW_FLAG_NULLABLE, ArrowArray, ArrowArrayStream, ArrowSchema
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, BlockBuffers, ColumnBlock, ColumnBuffers, block_release, block_retain,
-)
-from kudu_storage._native.encoding.utf8 cimport is_ascii, is_utf8
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum Copy:
     COPY_NOTHING
@@ -35,7 +19,7 @@ cdef enum:
     DECIMAL_BYTES = 16
     CHILD_BUFFERS_MAX = 3
 
-cdef struct ColumnPlan:
+cdef struct ExportPlan:
     Copy copy
     bint is_text
 
@@ -130,7 +114,7 @@ cdef int fill_child(ArrowArray* array, BlockBuffers* block, int32_t position, Co
     return 0
 
 
-cdef int fill_array(ArrowArray* out, BlockBuffers* block, const ColumnPlan* plans) noexcept nogil:
+cdef int fill_array(ArrowArray* out, BlockBuffers* block, const ExportPlan* plans) noexcept nogil:
     """The struct array of a block: 0, or -1 when memory is short; then nothing is held and *out is not live.
 
     One allocation: the pointer to the absent validity buffer, the pointers to the children, the children.
@@ -208,7 +192,7 @@ cdef str format_of(object column, bint strings_as_binary, bint narrow_decimals):
     return f"d:{precision},{column.scale}"
 
 
-cdef bytes metadata_of(object column):
+cdef bytes encoded_metadata(object column):
     """Arrow's encoding: i32 count, then i32 size and bytes of each key and value, in the machine's byte order."""
     pairs = {"kudu.type": column.type.name, "kudu.key": "true" if column.is_key else "false"}
     if column.type.name == "VARCHAR":
@@ -257,7 +241,7 @@ cdef int export_schema(ArrowSchema* out, object schema, bint strings_as_binary, 
             out.children[out.n_children] = child
             out.n_children += 1
             fill_schema(child, format_of(column, strings_as_binary, narrow_decimals).encode("ascii"),
-                        column.name.replace("\0", "\ufffd").encode("utf-8", "replace"), metadata_of(column),
+                        column.name.replace("\0", "\ufffd").encode("utf-8", "replace"), encoded_metadata(column),
                         ARROW_FLAG_NULLABLE if column.nullable else 0)
     except BaseException:
         release_schema(out)
@@ -272,7 +256,7 @@ cdef class _StreamState:
     cdef object blocks                  # iterator; None after the end or an error
     cdef bint strings_as_binary
     cdef bint narrow_decimals
-    cdef ColumnPlan* plans
+    cdef ExportPlan* plans
     cdef readonly object error          # the exception that stopped it
     cdef bytes error_text
     cdef int error_number
@@ -284,7 +268,7 @@ cdef class _StreamState:
         self.blocks = iter(blocks)
         self.strings_as_binary = strings_as_binary
         self.narrow_decimals = narrow_decimals
-        self.plans = <ColumnPlan*> calloc(<size_t> len(schema) + 1, sizeof(ColumnPlan))
+        self.plans = <ExportPlan*> calloc(<size_t> len(schema) + 1, sizeof(ExportPlan))
         if self.plans == NULL:
             raise MemoryError("not enough memory for an Arrow stream")
         for i, column in enumerate(schema):

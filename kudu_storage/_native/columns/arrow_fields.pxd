@@ -1,5 +1,4 @@
 """Fields of an Arrow schema as values."""
-from kudu_storage._native.columns.arrow_abi cimport ArrowSchema
 
 # A kudu_storage.schema.arrow_types.ArrowField. The struct stays its owner's.
 cdef object field_of(const ArrowSchema* schema)

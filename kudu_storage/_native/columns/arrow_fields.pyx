@@ -1,13 +1,4 @@
 """The columns of any Arrow schema, by its C interface: no Arrow library is needed."""
-from cpython.pycapsule cimport PyCapsule_GetPointer
-from libc.stdint cimport int32_t, int64_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.arrow_abi cimport ARROW_FLAG_NULLABLE, ArrowArrayStream, ArrowSchema
-
-from kudu_storage.schema.arrow_types import ArrowField
-from kudu_storage.schema.frames import exported
-from kudu_storage.errors import InvalidArgument
 
 
 cdef str text_of(const char* text):

@@ -3,7 +3,6 @@
  X1  What comes out is the number that went in, or a fault says why not. Nothing is rounded, but for decimals in DOUBLE
      (15 digits) and FLOAT (6), which read back as the same decimal.
 """
-from libc.stdint cimport int32_t, uint8_t, uint32_t
 
 cdef extern from *:
     """

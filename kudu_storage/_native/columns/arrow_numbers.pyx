@@ -1,14 +1,4 @@
 """Exact conversions between numeric types. Declared in arrow_numbers.pxd. Pure; only planning takes the GIL."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.math cimport fabs, ldexp
-from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.encoding.numbers cimport shortest_digits
-from kudu_storage._native.encoding.reals cimport nearest_double, nearest_float
-
-from kudu_storage.schema.arrow_types import REALS, SIGNED, UNSIGNED, decimal_of
-from kudu_storage.errors import InternalError
 
 cdef extern from * nogil:
     """

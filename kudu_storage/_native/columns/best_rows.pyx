@@ -4,18 +4,6 @@
  T2  A row is dropped only if `limit` rows that sort before it or equal to it are returned, by this call or an earlier one.
  T3  Between two calls it holds the sort columns of at most `limit` rows, as a heap with the last in order on top.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy
-
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, BlockBuffers, ColumnBlock, ColumnBuffers, block_new, block_release,
-)
-from kudu_storage._native.columns.integer_bytes cimport read_integer
-from kudu_storage._native.columns.picked_rows cimport copy_picked, has_null_at
-
-from kudu_storage.errors import InternalError
 
 cdef struct SortColumn:
     int32_t place

@@ -3,8 +3,6 @@
 The buffers belong to a reference-counted C struct, so that an Arrow consumer can release them on any thread without
 the GIL. Writers fill a block while they hold the only reference; after that it never changes.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 
 cdef enum PhysicalKind:
     # Fixed width, little-endian, in `values`: INT8..INT64, UNIXTIME_MICROS, DATE, FLOAT, DOUBLE, DECIMAL32/64/128.

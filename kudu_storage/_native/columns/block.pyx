@@ -8,21 +8,6 @@ Knows the column types and nothing of tablets, logs or files. Invariants:
 Retain and release are atomic and need no GIL. Python values are made here only for people and tests; everything that
 moves many rows reads the buffers.
 """
-import datetime
-import decimal
-
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.unicode cimport PyUnicode_DecodeUTF8
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take, pool_take_zeroed
-from kudu_storage._native.columns.integer_bytes cimport read_integer
-
-from kudu_storage.errors import BadFormat, InternalError, InvalidArgument
-from kudu_storage.schema.cell_rules import PYTHON_TYPES, refusal
-from kudu_storage.schema.raw_cells import any_cell_of
 
 cdef enum:
     WIDTH_MAX = 16                  # DECIMAL128
@@ -456,6 +441,10 @@ def restored(schema, int64_t row_count, columns):
         restore_column(&buffers.columns[i], row_count, validity, cells, data)
     buffers.row_count = row_count
     return block
+
+
+# Pickles have this name, and earlier releases that share a directory accept no other.
+restored.__module__ = "kudu_storage._native.columns.block"
 
 
 cdef int restore_column(ColumnBuffers* column, int64_t row_count, bytes validity, bytes cells,

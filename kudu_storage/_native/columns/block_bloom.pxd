@@ -5,9 +5,6 @@
 
 The hash is FastHash of the cell's bytes, folded to 32 bits.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy
 
 cdef enum:
     BLOOM_SEED_BYTES = 4

@@ -2,13 +2,6 @@
 
 Cells are compared as they are stored: 0.0 and -0.0 differ, and a NaN equals one with the same bits.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t
-from libc.string cimport memcmp
-
-from kudu_storage._native.columns.block cimport KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers
-
-from kudu_storage.errors import InternalError
 
 
 cdef inline bint _is_present(const ColumnBuffers* column, int64_t row) noexcept nogil:

@@ -2,18 +2,6 @@
 
  F1  Each test looks at the rows that the tests before it left.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.block cimport (
-    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
-)
-from kudu_storage._native.columns.predicates cimport ColumnTests
-
-from kudu_storage.errors import InternalError
 
 
 cdef int copy_column(const ColumnBuffers* source, int64_t count, const uint8_t* picked, ColumnBuffers* target) noexcept nogil:

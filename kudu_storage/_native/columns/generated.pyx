@@ -1,27 +1,15 @@
 """Generates deterministic rows for load tests, starting at any row number. Pure; runs without the GIL."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
-)
-
-from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     DAY_LAST = 2932896              # 9999-12-31, in days since 1970
-    NUMBER_BYTES_MAX = 24
+    GENERATED_DIGITS_MAX = 24
 
-cdef enum Form:
-    FORM_WHOLE                      # up to `greatest`
-    FORM_BIT
-    FORM_FLOAT
-    FORM_DOUBLE
-    FORM_TEXT
+cdef enum Generated:
+    GENERATED_WHOLE                      # up to `greatest`
+    GENERATED_BIT
+    GENERATED_FLOAT
+    GENERATED_DOUBLE
+    GENERATED_TEXT
 
 # Of one column's cells, row by row.
 cdef struct Numbers:
@@ -46,7 +34,7 @@ cdef inline uint64_t take(Numbers* numbers) noexcept nogil:
     return scatter(number) if numbers.scattered else number
 
 
-cdef void put_fixed(ColumnBuffers* column, int64_t count, Form form, Numbers* numbers) noexcept nogil:
+cdef void generate_fixed(ColumnBuffers* column, int64_t count, Generated form, Numbers* numbers) noexcept nogil:
     cdef uint8_t* out = column.values
     cdef uint64_t number
     cdef float single
@@ -54,12 +42,12 @@ cdef void put_fixed(ColumnBuffers* column, int64_t count, Form form, Numbers* nu
     cdef int64_t row
     for row in range(count):
         number = take(numbers)
-        if form == FORM_WHOLE:
+        if form == GENERATED_WHOLE:
             number = min(number & numbers.mask, numbers.greatest)
             memcpy(out, &number, min(column.width, 8))      # of 16 bytes the upper half is zeros
-        elif form == FORM_BIT:
+        elif form == GENERATED_BIT:
             out[0] = <uint8_t> (number & 1)
-        elif form == FORM_FLOAT:
+        elif form == GENERATED_FLOAT:
             single = <float> number
             memcpy(out, &single, 4)
         else:
@@ -69,27 +57,27 @@ cdef void put_fixed(ColumnBuffers* column, int64_t count, Form form, Numbers* nu
 
 
 cdef size_t digits_of(uint64_t number, uint8_t* out) noexcept nogil:
-    cdef uint8_t[NUMBER_BYTES_MAX] text
-    cdef size_t at = NUMBER_BYTES_MAX
+    cdef uint8_t[GENERATED_DIGITS_MAX] text
+    cdef size_t at = GENERATED_DIGITS_MAX
     while True:
         at -= 1
         text[at] = <uint8_t> (c'0' + number % 10)
         number //= 10
         if number == 0:
             break
-    memcpy(out, text + at, NUMBER_BYTES_MAX - at)
-    return NUMBER_BYTES_MAX - at
+    memcpy(out, text + at, GENERATED_DIGITS_MAX - at)
+    return GENERATED_DIGITS_MAX - at
 
 
-cdef int put_text(ColumnBuffers* column, int64_t count, size_t size, Numbers* numbers) noexcept nogil:
+cdef int generate_text(ColumnBuffers* column, int64_t count, size_t size, Numbers* numbers) noexcept nogil:
     """0, or -1 when memory is short."""
-    cdef uint8_t* cell = <uint8_t*> malloc(size + NUMBER_BYTES_MAX + 1)
+    cdef uint8_t* cell = <uint8_t*> malloc(size + GENERATED_DIGITS_MAX + 1)
     cdef size_t used = 0
     cdef int64_t row
     cdef int status = 0
     if cell == NULL:
         return -1
-    memset(cell, c'x', size + NUMBER_BYTES_MAX + 1)
+    memset(cell, c'x', size + GENERATED_DIGITS_MAX + 1)
     for row in range(count):
         memset(cell, c'x', used)
         used = digits_of(take(numbers), cell)
@@ -116,7 +104,8 @@ cdef int fill_column(BlockBuffers* block, int32_t i, object column, int64_t rows
                      Numbers* numbers) except -1:
     cdef object kind = column.type
     cdef ColumnBuffers* buffers = &block.columns[i]
-    cdef Form form = {"BOOL": FORM_BIT, "FLOAT": FORM_FLOAT, "DOUBLE": FORM_DOUBLE}.get(kind.name, FORM_WHOLE)
+    cdef Generated form = {"BOOL": GENERATED_BIT, "FLOAT": GENERATED_FLOAT, "DOUBLE": GENERATED_DOUBLE}.get(
+        kind.name, GENERATED_WHOLE)
     cdef const uint8_t* same = <const uint8_t*> PyBytes_AS_STRING(text)
     cdef size_t same_bytes = <size_t> PyBytes_GET_SIZE(text)
     cdef uint32_t width = kind.width_bytes
@@ -132,11 +121,11 @@ cdef int fill_column(BlockBuffers* block, int32_t i, object column, int64_t rows
     with nogil:
         status = block_init_column(block, i, KIND_FIXED if width else KIND_BINARY, width, False)
         if status == 0 and width:
-            put_fixed(buffers, rows, form, numbers)
+            generate_fixed(buffers, rows, form, numbers)
         elif status == 0 and same_bytes:
             status = put_same(buffers, rows, same, same_bytes)
         elif status == 0:
-            status = put_text(buffers, rows, text_bytes, numbers)
+            status = generate_text(buffers, rows, text_bytes, numbers)
     if status != 0:
         raise MemoryError(f"not enough memory for {rows} rows of column {column.name!r}")
     return 0

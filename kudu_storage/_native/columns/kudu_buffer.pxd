@@ -1,8 +1,4 @@
 """The sidecar buffer and the projection that both encoders of scan results use."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-
-from kudu_storage._native.columns.block cimport ColumnBlock, ColumnBuffers
 
 cdef enum:
     WIRE_BYTES_MAX = 0x7FFFFFFF     # all sidecars of one response; rpc/transfer.h

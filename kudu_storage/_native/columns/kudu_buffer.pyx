@@ -1,11 +1,4 @@
 """Sidecar buffers and projections for scan responses. See kudu_buffer.pxd. One thread writes each buffer."""
-from cpython.buffer cimport PyBuffer_FillInfo
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_grow, pool_take
-from kudu_storage._native.columns.block cimport KIND_BINARY
-
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef uint8_t _nothing = 0       # some readers want an address for no bytes too
 

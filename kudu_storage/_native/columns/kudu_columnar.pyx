@@ -12,20 +12,6 @@ Source: common/columnar_serialization.cc, tserver/tablet_service.cc. Per column,
  L4  A sidecar that shares memory with a block keeps the block alive. It shares only with a block that is mostly sent, so a
      response holds little more memory than its size.
 """
-from cpython.buffer cimport PyBuffer_FillInfo
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_unset,
-    block_new, block_release,
-)
-from kudu_storage._native.columns.kudu_buffer cimport (
-    WIRE_BYTES_MAX, WireBuffer, WireColumn, WireColumns, cell_is_null, data_bytes_of,
-)
-
-from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 
 cdef enum:
     HINT_BYTES_MAX = 8 << 20        # memory taken before rows are there; --scanner_max_batch_size_bytes
@@ -360,17 +346,17 @@ cdef class ColumnarEncoder:
 
 
 # -- decoding ----------------------------------------------------------------------------------------------------------
-cdef enum Fault:
-    FAULT_NONE = 0
-    FAULT_MEMORY = 1
-    FAULT_BOOL = 2
-    FAULT_OFFSET = 3
-    FAULT_NULL_BYTES = 4
+cdef enum ColumnarFault:
+    COLUMNAR_FAULT_NONE = 0
+    COLUMNAR_FAULT_MEMORY = 1
+    COLUMNAR_FAULT_BOOL = 2
+    COLUMNAR_FAULT_OFFSET = 3
+    COLUMNAR_FAULT_NULL_BYTES = 4
 
-cdef dict _FAULTS = {
-    FAULT_BOOL: "is a BOOL that is neither 0 nor 1",
-    FAULT_OFFSET: "has an end offset before its start or beyond the received data",
-    FAULT_NULL_BYTES: "is NULL but has data",
+cdef dict _COLUMNAR_FAULTS = {
+    COLUMNAR_FAULT_BOOL: "is a BOOL that is neither 0 nor 1",
+    COLUMNAR_FAULT_OFFSET: "has an end offset before its start or beyond the received data",
+    COLUMNAR_FAULT_NULL_BYTES: "is NULL but has data",
 }
 
 
@@ -386,7 +372,7 @@ cdef void take_validity(ColumnBuffers* target, const uint8_t* bitmap, int64_t co
         target.null_count += not (bitmap[row >> 3] >> (row & 7)) & 1
 
 
-cdef Fault take_fixed(ColumnBuffers* target, const uint8_t* data, int64_t count, bint is_bool, int64_t* at) noexcept nogil:
+cdef ColumnarFault take_fixed(ColumnBuffers* target, const uint8_t* data, int64_t count, bint is_bool, int64_t* at) noexcept nogil:
     cdef int64_t row
     memcpy(target.values, data, <size_t> count * target.width)
     for row in range(count if is_bool or target.null_count else 0):
@@ -394,12 +380,12 @@ cdef Fault take_fixed(ColumnBuffers* target, const uint8_t* data, int64_t count,
             memset(target.values + <size_t> row * target.width, 0, target.width)
         elif is_bool and target.values[row] > 1:
             at[0] = row
-            return FAULT_BOOL
-    return FAULT_NONE
+            return COLUMNAR_FAULT_BOOL
+    return COLUMNAR_FAULT_NONE
 
 
-cdef Fault take_binary(ColumnBuffers* target, const uint8_t* data, int64_t count, const uint8_t* varlen,
-                       size_t varlen_bytes, int64_t* at) noexcept nogil:
+cdef ColumnarFault take_binary(ColumnBuffers* target, const uint8_t* data, int64_t count, const uint8_t* varlen,
+                               size_t varlen_bytes, int64_t* at) noexcept nogil:
     """Offsets start at 0, never go down and end where the bytes do."""
     cdef const uint32_t* offsets = <const uint32_t*> target.offsets
     cdef uint32_t falls = 0
@@ -407,19 +393,21 @@ cdef Fault take_binary(ColumnBuffers* target, const uint8_t* data, int64_t count
     memcpy(target.offsets, data, <size_t> (count + 1) * OFFSET_BYTES)
     at[0] = 0
     if offsets[0]:
-        return FAULT_OFFSET
+        return COLUMNAR_FAULT_OFFSET
     for row in range(count):            # without a way out, so that it vectorizes
         falls |= offsets[row + 1] < offsets[row]
     if falls or offsets[count] != varlen_bytes or target.null_count:
         for row in range(count):
             at[0] = row
             if offsets[row + 1] < offsets[row] or offsets[row + 1] > varlen_bytes:
-                return FAULT_OFFSET
+                return COLUMNAR_FAULT_OFFSET
             if offsets[row + 1] > offsets[row] and cell_is_null(target, row):
-                return FAULT_NULL_BYTES
+                return COLUMNAR_FAULT_NULL_BYTES
         if offsets[count] != varlen_bytes:
-            return FAULT_OFFSET
-    return FAULT_NONE if not varlen_bytes or block_append_bytes(target, varlen, varlen_bytes) == 0 else FAULT_MEMORY
+            return COLUMNAR_FAULT_OFFSET
+    if varlen_bytes and block_append_bytes(target, varlen, varlen_bytes):
+        return COLUMNAR_FAULT_MEMORY
+    return COLUMNAR_FAULT_NONE
 
 
 cdef bytes sizes_differ(object column, int64_t rows, int64_t data, int64_t varlen, int64_t bitmap):
@@ -458,23 +446,23 @@ cdef int decode_column(BlockBuffers* block, int32_t number, object column, objec
     cdef bint binary = column.type.is_binary, is_bool = column.type.name == "BOOL", nullable = column.nullable
     cdef uint32_t width = column.type.width_bytes
     cdef ColumnBuffers* target = &block.columns[number]
-    cdef Fault fault = FAULT_NONE
+    cdef ColumnarFault fault = COLUMNAR_FAULT_NONE
     wrong = sizes_differ(column, rows, len(values), -1 if varlen is None else len(cells),
                          -1 if bitmap is None else len(bits))
     if wrong is not None:
         raise BadFormat(f"column {column.name!r} of a scan response of {rows} rows has {wrong.decode()}")
     with nogil:
         if block_init_unset(block, number, KIND_BINARY if binary else KIND_FIXED, width, nullable) < 0:
-            fault = FAULT_MEMORY
+            fault = COLUMNAR_FAULT_MEMORY
         elif rows:
             if nullable:
                 take_validity(target, bits_at, rows)
             fault = take_binary(target, values_at, rows, cells_at, cells_bytes, &row) if binary \
                 else take_fixed(target, values_at, rows, is_bool, &row)
-    if fault == FAULT_MEMORY:
+    if fault == COLUMNAR_FAULT_MEMORY:
         raise MemoryError("not enough memory for a block")
-    if fault != FAULT_NONE:
-        raise BadFormat(f"the cell of column {column.name!r} in row {row} of a scan response {_FAULTS[fault]}")
+    if fault != COLUMNAR_FAULT_NONE:
+        raise BadFormat(f"the cell of column {column.name!r} in row {row} of a scan response {_COLUMNAR_FAULTS[fault]}")
     return 0
 
 

@@ -12,28 +12,13 @@ Source: common/wire_protocol.cc (SerializeRowBlock, RewriteRowBlockPointers), ts
  L3  Decoding trusts nothing: all sizes and places are checked, and cells may not share bytes, so a block is never
      larger than what came.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column,
-    block_new, block_release,
-)
-from kudu_storage._native.columns.kudu_buffer cimport (
-    WIRE_BYTES_MAX, WireBuffer, WireColumn, WireColumns, cell_is_null, data_bytes_of,
-)
-
-from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 
 cdef enum:
     GROUP_ROWS = 128                # --scanner_batch_size_rows
-    HINT_BYTES_MAX = 8 << 20        # memory taken before rows are there; --scanner_max_batch_size_bytes
     SLICE_BYTES = 16
     PAD_BYTES = 8
-    ROW_COUNT_MAX = 0x7FFFFFFE
 
-ctypedef fused Value:
+ctypedef fused FixedCell:
     uint8_t
     uint16_t
     uint32_t
@@ -63,15 +48,15 @@ cdef class RowFormat:
 
 
 # -- encoding ----------------------------------------------------------------------------------------------------------
-cdef inline void put_values(Value zero, const uint8_t* source, int64_t count, uint8_t* out, size_t stride) noexcept nogil:
+cdef inline void put_values(FixedCell zero, const uint8_t* source, int64_t count, uint8_t* out, size_t stride) noexcept nogil:
     """`zero` says the width."""
     cdef int64_t row
     for row in range(count):
-        memcpy(out, source + <size_t> row * sizeof(Value), sizeof(Value))
+        memcpy(out, source + <size_t> row * sizeof(FixedCell), sizeof(FixedCell))
         out += stride
 
 
-cdef void put_fixed(const ColumnBuffers* column, int64_t first, int64_t count, uint8_t* out, size_t stride) noexcept nogil:
+cdef void put_in_rows(const ColumnBuffers* column, int64_t first, int64_t count, uint8_t* out, size_t stride) noexcept nogil:
     cdef const uint8_t* source = column.values + <size_t> first * column.width
     cdef int64_t row
     if column.width == 8:
@@ -205,7 +190,7 @@ cdef class RowwiseEncoder:
         cdef int64_t row
         cdef size_t stride = self.format.stride
         if column.width:
-            put_fixed(source, first, count, out + column.offset, stride)
+            put_in_rows(source, first, count, out + column.offset, stride)
         else:
             self._put_bytes(source, first, count, out + column.offset)
         if source.null_count:
@@ -241,19 +226,19 @@ cdef class RowwiseEncoder:
 
 
 # -- decoding ----------------------------------------------------------------------------------------------------------
-cdef enum Fault:
-    FAULT_NONE = 0
-    FAULT_MEMORY = 1
-    FAULT_NULL = 2
-    FAULT_BOOL = 3
-    FAULT_PLACE = 4
-    FAULT_SHARED = 5
+cdef enum RowwiseFault:
+    ROWWISE_FAULT_NONE = 0
+    ROWWISE_FAULT_MEMORY = 1
+    ROWWISE_FAULT_NULL = 2
+    ROWWISE_FAULT_BOOL = 3
+    ROWWISE_FAULT_PLACE = 4
+    ROWWISE_FAULT_SHARED = 5
 
-cdef dict _FAULTS = {
-    FAULT_NULL: "is NULL, but the column is not nullable",
-    FAULT_BOOL: "is a BOOL that is neither 0 nor 1",
-    FAULT_PLACE: "lies outside the indirect data",
-    FAULT_SHARED: "overlaps other cells: together they are longer than the indirect data",
+cdef dict _ROWWISE_FAULTS = {
+    ROWWISE_FAULT_NULL: "is NULL, but the column is not nullable",
+    ROWWISE_FAULT_BOOL: "is a BOOL that is neither 0 nor 1",
+    ROWWISE_FAULT_PLACE: "lies outside the indirect data",
+    ROWWISE_FAULT_SHARED: "overlaps other cells: together they are longer than the indirect data",
 }
 
 
@@ -267,8 +252,8 @@ cdef class _Decoding:
     cdef int64_t row
     cdef int32_t column
 
-    cdef Fault run(self, BlockBuffers* block, const uint8_t* is_bool) noexcept nogil:
-        cdef Fault fault
+    cdef RowwiseFault run(self, BlockBuffers* block, const uint8_t* is_bool) noexcept nogil:
+        cdef RowwiseFault fault
         cdef int32_t i
         cdef ColumnBuffers* target
         cdef const WireColumn* column
@@ -277,17 +262,17 @@ cdef class _Decoding:
             column = &self.format.columns.columns[i]
             target = &block.columns[i]
             if block_init_column(block, i, KIND_FIXED if column.width else KIND_BINARY, column.width, column.nullable) < 0:
-                return FAULT_MEMORY
-            fault = self.nulls(target, block.row_capacity) if self.format.columns.any_nullable else FAULT_NONE
-            if fault == FAULT_NONE:
+                return ROWWISE_FAULT_MEMORY
+            fault = self.nulls(target, block.row_capacity) if self.format.columns.any_nullable else ROWWISE_FAULT_NONE
+            if fault == ROWWISE_FAULT_NONE:
                 fault = self.fixed(target, block.row_capacity, is_bool[i]) if column.width \
                     else self.binary(target, block.row_capacity)
-            if fault != FAULT_NONE:
+            if fault != ROWWISE_FAULT_NONE:
                 return fault
         block.row_count = block.row_capacity
-        return FAULT_NONE
+        return ROWWISE_FAULT_NONE
 
-    cdef Fault nulls(self, ColumnBuffers* target, int64_t count) noexcept nogil:
+    cdef RowwiseFault nulls(self, ColumnBuffers* target, int64_t count) noexcept nogil:
         cdef const uint8_t* at = self.rows + self.format.bitmap + <size_t> (self.column >> 3)
         cdef uint8_t mask = <uint8_t> (1 << (self.column & 7))
         cdef int64_t row
@@ -295,13 +280,13 @@ cdef class _Decoding:
             if at[0] & mask:
                 if target.validity == NULL:
                     self.row = row
-                    return FAULT_NULL
+                    return ROWWISE_FAULT_NULL
                 target.validity[row >> 3] &= <uint8_t> ~(1 << (row & 7))
                 target.null_count += 1
             at += self.format.stride
-        return FAULT_NONE
+        return ROWWISE_FAULT_NONE
 
-    cdef Fault fixed(self, ColumnBuffers* target, int64_t count, bint is_bool) noexcept nogil:
+    cdef RowwiseFault fixed(self, ColumnBuffers* target, int64_t count, bint is_bool) noexcept nogil:
         cdef const uint8_t* cell = self.rows + self.format.columns.columns[self.column].offset
         cdef size_t width = target.width
         cdef uint8_t* out = target.values
@@ -310,13 +295,13 @@ cdef class _Decoding:
             if not cell_is_null(target, row):       # else zeros, which are there already
                 if is_bool and cell[0] > 1:
                     self.row = row
-                    return FAULT_BOOL
+                    return ROWWISE_FAULT_BOOL
                 memcpy(out, cell, width)
             out += width
             cell += self.format.stride
-        return FAULT_NONE
+        return ROWWISE_FAULT_NONE
 
-    cdef Fault binary(self, ColumnBuffers* target, int64_t count) noexcept nogil:
+    cdef RowwiseFault binary(self, ColumnBuffers* target, int64_t count) noexcept nogil:
         cdef const uint8_t* cell = self.rows + self.format.columns.columns[self.column].offset
         cdef uint64_t offset, size
         cdef int64_t row
@@ -326,15 +311,15 @@ cdef class _Decoding:
                 memcpy(&size, cell + 8, 8)
                 self.row = row
                 if offset > self.indirect_bytes or size > self.indirect_bytes - offset:
-                    return FAULT_PLACE
+                    return ROWWISE_FAULT_PLACE
                 if size > self.indirect_left:
-                    return FAULT_SHARED
+                    return ROWWISE_FAULT_SHARED
                 self.indirect_left -= size
                 if size and block_append_bytes(target, self.indirect + offset, size) < 0:
-                    return FAULT_MEMORY
+                    return ROWWISE_FAULT_MEMORY
             target.offsets[row + 1] = <int32_t> target.data_bytes
             cell += self.format.stride
-        return FAULT_NONE
+        return ROWWISE_FAULT_NONE
 
 
 def decode_rowwise(schema, row_count, rows, indirect=None, *, bint pad_unixtime=False):
@@ -345,7 +330,7 @@ def decode_rowwise(schema, row_count, rows, indirect=None, *, bint pad_unixtime=
     cdef bytes is_bool = bytes(column.type.name == "BOOL" for column in schema)
     cdef const uint8_t* bools = is_bool
     cdef BlockBuffers* block
-    cdef Fault fault
+    cdef RowwiseFault fault
     if not 0 <= row_count <= ROW_COUNT_MAX:
         raise LimitExceeded(f"a scan response has {row_count} rows, but the limit is {ROW_COUNT_MAX}")
     if row_count * format.stride != len(row_bytes):
@@ -362,10 +347,10 @@ def decode_rowwise(schema, row_count, rows, indirect=None, *, bint pad_unixtime=
         raise MemoryError("not enough memory for a block")
     with nogil:
         fault = decoding.run(block, bools)
-    if fault == FAULT_NONE:
+    if fault == ROWWISE_FAULT_NONE:
         return ColumnBlock.wrap(block, schema)
     block_release(block)
-    if fault == FAULT_MEMORY:
+    if fault == ROWWISE_FAULT_MEMORY:
         raise MemoryError("not enough memory for a block")
     name = schema.columns[decoding.column].name
-    raise BadFormat(f"the cell of column {name!r} in row {decoding.row} of a scan response {_FAULTS[fault]}")
+    raise BadFormat(f"the cell of column {name!r} in row {decoding.row} of a scan response {_ROWWISE_FAULTS[fault]}")

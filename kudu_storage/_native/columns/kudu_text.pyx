@@ -2,45 +2,26 @@
 
 schema/cell_text.py says what a cell looks like, and is what tests compare with.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.math cimport isnan, signbit
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdio cimport snprintf
-from libc.stdlib cimport calloc, free, strtod, strtof
-from libc.string cimport memcpy
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_room
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, ColumnBuffers
-from kudu_storage._native.columns.integer_cells cimport integer_cell
-from kudu_storage._native.columns.text_forms cimport (
-    FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL, FORM_DOUBLE, FORM_FLOAT, FORM_INTEGER, FORM_TEXT, FORM_TIME, Form,
-)
-from kudu_storage._native.encoding.numbers cimport NUMBER_TEXT_BYTES_MAX, write_decimal, write_int64
-
-from kudu_storage.schema.cell_text import type_name
-from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     # Of the years 1 to 9999, in days since 1970.
     DAY_FIRST = -719162
-    DAY_LAST = 2932896
     DAYS_BEFORE_1970 = 719468       # since 0000-03-01, where a year begins whose leap day is its last
     DAYS_AN_ERA = 146097            # of 400 years
     NUMBER_BYTES_MAX = 96
 
 cdef int64_t MICROS_A_DAY = 86400000000
 
-cdef struct ColumnPlan:
+cdef struct KuduTextPlan:
     Form form
-    const uint8_t* head             # `, int32 id=`; borrowed from _Writer.heads
+    const uint8_t* head             # `, int32 id=`; borrowed from _KuduTextWriter.heads
     size_t head_bytes
 
 cdef dict _FORMS = {"BOOL": FORM_BOOL, "FLOAT": FORM_FLOAT, "DOUBLE": FORM_DOUBLE, "DATE": FORM_DATE,
                     "UNIXTIME_MICROS": FORM_TIME, "STRING": FORM_TEXT, "VARCHAR": FORM_TEXT, "BINARY": FORM_BYTES}
 
 
-cdef inline void put(ByteBuffer* out, const char* text, size_t size) noexcept nogil:
+cdef inline void print_raw(ByteBuffer* out, const char* text, size_t size) noexcept nogil:
     buffer_append(out, <const uint8_t*> text, size)
 
 
@@ -65,7 +46,7 @@ cdef inline bint is_hex(uint8_t byte) noexcept nogil:
     return c'0' <= byte <= c'9' or c'a' <= byte <= c'f' or c'A' <= byte <= c'F'
 
 
-cdef void put_text(ByteBuffer* out, const uint8_t* data, size_t size, bint is_binary) noexcept nogil:
+cdef void print_text(ByteBuffer* out, const uint8_t* data, size_t size, bint is_binary) noexcept nogil:
     """Control characters in octal; of binary cells all that is not ASCII in hexadecimal, and the digits behind such an
     escape, which would be read as a part of it."""
     cdef size_t at = 0, first
@@ -73,7 +54,7 @@ cdef void put_text(ByteBuffer* out, const uint8_t* data, size_t size, bint is_bi
     cdef bint after_hex = False
     cdef const char* escape
     cdef char[8] number
-    put(out, b'"', 1)
+    print_raw(out, b'"', 1)
     while at < size:
         first = at
         while at < size and 0x20 <= data[at] and (data[at] < 0x7F or (data[at] > 0x7F and not is_binary)) \
@@ -86,17 +67,17 @@ cdef void put_text(ByteBuffer* out, const uint8_t* data, size_t size, bint is_bi
         byte = data[at]
         escape = named_escape(byte)
         if escape != NULL:
-            put(out, escape, 2)
+            print_raw(out, escape, 2)
             after_hex = False
         elif is_binary:
             snprintf(number, sizeof(number), b"\\x%02x", <unsigned int> byte)
-            put(out, number, 4)
+            print_raw(out, number, 4)
             after_hex = True
         else:
             snprintf(number, sizeof(number), b"\\%03o", <unsigned int> byte)
-            put(out, number, 4)
+            print_raw(out, number, 4)
         at += 1
-    put(out, b'"', 1)
+    print_raw(out, b'"', 1)
 
 
 # -- numbers -----------------------------------------------------------------------------------------------------------
@@ -118,12 +99,12 @@ cdef int use_decimal_point(char* text, int size) noexcept nogil:
     return kept
 
 
-cdef void put_real(ByteBuffer* out, double value, bint is_single) noexcept nogil:
+cdef void print_real(ByteBuffer* out, double value, bint is_single) noexcept nogil:
     """Few digits where they give the number back, else many."""
     cdef char[NUMBER_BYTES_MAX] text
     cdef int size
     if isnan(value):
-        put(out, b"-nan" if signbit(value) else b"nan", 4 if signbit(value) else 3)
+        print_raw(out, b"-nan" if signbit(value) else b"nan", 4 if signbit(value) else 3)
         return
     size = real_text(value, 6 if is_single else 15, text)
     if is_single:
@@ -131,7 +112,7 @@ cdef void put_real(ByteBuffer* out, double value, bint is_single) noexcept nogil
             size = real_text(value, 8, text)
     elif strtod(text, NULL) != value:
         size = real_text(value, 17, text)
-    put(out, text, <size_t> use_decimal_point(text, size))
+    print_raw(out, text, <size_t> use_decimal_point(text, size))
 
 
 cdef void put_decimal(ByteBuffer* out, const uint8_t* cell, uint32_t width) noexcept nogil:
@@ -143,18 +124,18 @@ cdef void put_decimal(ByteBuffer* out, const uint8_t* cell, uint32_t width) noex
     cdef size_t digits = size - sign, at
     cdef char[8] end
     if digits > 20 or (digits == 20 and is_above_64_bits(text + sign)):
-        put(out, <const char*> text, sign)
+        print_raw(out, <const char*> text, sign)
         if digits == 20:
-            put(out, b"0", 1)
+            print_raw(out, b"0", 1)
         else:
-            put(out, <const char*> text + sign, digits - 20)
+            print_raw(out, <const char*> text + sign, digits - 20)
         at = size - 20
         while at < size - 2 and text[at] == c'0':
             at += 1
-        put(out, <const char*> text + at, size - at)
+        print_raw(out, <const char*> text + at, size - at)
     else:
-        put(out, <const char*> text, size)
-    put(out, end, <size_t> snprintf(end, sizeof(end), b"_D%u", 8 * width))
+        print_raw(out, <const char*> text, size)
+    print_raw(out, end, <size_t> snprintf(end, sizeof(end), b"_D%u", 8 * width))
 
 
 cdef bint is_above_64_bits(const uint8_t* digits) noexcept nogil:
@@ -200,11 +181,11 @@ cdef void put_calendar(ByteBuffer* out, bint is_time, int64_t value) noexcept no
         size = day_text(days, text)
     else:
         size = snprintf(text, NUMBER_BYTES_MAX, b"value %lld out of range for DATE type", <long long> days)
-    put(out, text, <size_t> size)
+    print_raw(out, text, <size_t> size)
 
 
 # -- rows --------------------------------------------------------------------------------------------------------------
-cdef void put_fixed(ByteBuffer* out, Form form, const ColumnBuffers* column, int64_t row) noexcept nogil:
+cdef void print_fixed(ByteBuffer* out, Form form, const ColumnBuffers* column, int64_t row) noexcept nogil:
     cdef const uint8_t* cell = column.values + row * column.width
     cdef uint8_t* room
     cdef float single
@@ -214,42 +195,42 @@ cdef void put_fixed(ByteBuffer* out, Form form, const ColumnBuffers* column, int
         if room != NULL:
             out.size += <size_t> write_int64(integer_cell(column, row), room)
     elif form == FORM_BOOL:
-        put(out, b"true" if cell[0] else b"false", 4 if cell[0] else 5)
+        print_raw(out, b"true" if cell[0] else b"false", 4 if cell[0] else 5)
     elif form == FORM_FLOAT:
         memcpy(&single, cell, 4)
-        put_real(out, single, True)
+        print_real(out, single, True)
     elif form == FORM_DOUBLE:
         memcpy(&real, cell, 8)
-        put_real(out, real, False)
+        print_real(out, real, False)
     elif form == FORM_DECIMAL:
         put_decimal(out, cell, column.width)
     else:
         put_calendar(out, form == FORM_TIME, integer_cell(column, row))
 
 
-cdef void put_row(ByteBuffer* out, const ColumnPlan* plans, const BlockBuffers* block, int64_t row) noexcept nogil:
+cdef void put_row(ByteBuffer* out, const KuduTextPlan* plans, const BlockBuffers* block, int64_t row) noexcept nogil:
     cdef int32_t i
     cdef const ColumnBuffers* column
     if block.column_count == 0:
-        put(out, b"(", 1)
+        print_raw(out, b"(", 1)
     for i in range(block.column_count):
         column = &block.columns[i]
         buffer_append(out, plans[i].head, plans[i].head_bytes)
         if column.validity != NULL and not (column.validity[row >> 3] >> (row & 7)) & 1:
-            put(out, b"NULL", 4)
+            print_raw(out, b"NULL", 4)
         elif plans[i].form == FORM_TEXT or plans[i].form == FORM_BYTES:
-            put_text(out, column.data + column.offsets[row], <size_t> (column.offsets[row + 1] - column.offsets[row]),
-                     plans[i].form == FORM_BYTES)
+            print_text(out, column.data + column.offsets[row], <size_t> (column.offsets[row + 1] - column.offsets[row]),
+                       plans[i].form == FORM_BYTES)
         else:
-            put_fixed(out, plans[i].form, column, row)
-    put(out, b")\n", 2)
+            print_fixed(out, plans[i].form, column, row)
+    print_raw(out, b")\n", 2)
 
 
-cdef class _Writer:
+cdef class _KuduTextWriter:
     """Writes the rows of one block. Not to be used by two threads at once."""
     cdef ColumnBlock block
     cdef list heads                 # owns what the plans refer to
-    cdef ColumnPlan* plans
+    cdef KuduTextPlan* plans
     cdef ByteBuffer out
     cdef int64_t next_row
 
@@ -258,7 +239,7 @@ cdef class _Writer:
         cdef bytes head
         self.block = block
         self.heads = []
-        self.plans = <ColumnPlan*> calloc(<size_t> block.buffers.column_count + 1, sizeof(ColumnPlan))
+        self.plans = <KuduTextPlan*> calloc(<size_t> block.buffers.column_count + 1, sizeof(KuduTextPlan))
         if self.plans == NULL:
             raise MemoryError("not enough memory to write rows as text")
         for i, column in enumerate(block.schema):
@@ -286,7 +267,7 @@ cdef class _Writer:
 
 
 def kudu_text_pieces(ColumnBlock block not None, piece_bytes):
-    cdef _Writer writer = _Writer(block)
+    cdef _KuduTextWriter writer = _KuduTextWriter(block)
     if piece_bytes <= 0:
         raise InvalidArgument(f"invalid chunk size: {piece_bytes} bytes")
     while piece := writer.rows(piece_bytes):

@@ -9,22 +9,6 @@
 A tree of losers finds each next row in log2(sources) comparisons of the keys' first eight bytes. A source that keeps
 winning gives a whole run of rows. The rows are noted as picks, and then copied column by column.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free, buffer_reserve
-from kudu_storage._native.columns.block cimport (
-    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_init_unset, block_new, block_release,
-    block_reserve_bytes,
-)
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.key_prefix cimport key_prefix
-from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
-
-from kudu_storage.schema.schema import Schema
-from kudu_storage.errors import Contradiction, InvalidArgument
 
 cdef enum:
     BINARY_BYTES_MAX = 1 << 20          # of one block that is put together here

@@ -1,19 +1,16 @@
 """Copies rows of blocks in a given order. Does no I/O."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy
 
-from kudu_storage._native.columns.block cimport (
-    KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
-)
 
-from kudu_storage.errors import InternalError
+cdef inline bint has_null_at(const ColumnBuffers* column, int64_t row) noexcept nogil:
+    return column.validity != NULL and not (column.validity[row >> 3] >> (row & 7)) & 1
 
 
 cdef int copy_picked(const ColumnBuffers* source, const ColumnBuffers* other, const int64_t* picks, BlockBuffers* target,
                      int32_t column) noexcept nogil:
+    """Initializes a column of `target` and fills its `row_capacity` cells: 0, or -1 when memory is short. A pick at
+    or above zero is a row of `source`. A negative one is row ~pick of `other`, which has the same type, or is NULL
+    if none is.
+    """
     cdef ColumnBuffers* cells = &target.columns[column]
     cdef const ColumnBuffers* origin
     cdef int64_t out, row

@@ -1,9 +1,4 @@
 """A scan's predicates, compiled into tests on the bytes of cells. See predicates.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-
-from kudu_storage._native.columns.block cimport ColumnBuffers
-from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef enum CellKind:
     CELL_INTEGER            # signed, little-endian; BOOL too

@@ -3,16 +3,6 @@
  T1  Cells of tests have the width of their column; checked when the tests are made.
  T2  A test of a whole column and one of a single cell agree. Whole columns go without branches where cells have a width.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int8_t, int16_t, uint64_t
-from libc.stdlib cimport calloc, free, malloc, qsort
-from libc.string cimport memcmp, memcpy, memset
-
-from kudu_storage._native.columns.block cimport KIND_FIXED
-from kudu_storage._native.columns.block_bloom cimport BLOOM_BUCKET_BYTES, BLOOM_SEED_BYTES, bloom_may_hold
-from kudu_storage._native.columns.integer_bytes cimport read_integer
-
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef extern from "<stdint.h>" nogil:
     const int64_t INT64_MIN
@@ -29,7 +19,7 @@ _KINDS = {"eq": TEST_EQ, "lt": TEST_LT, "le": TEST_LE, "gt": TEST_GT, "ge": TEST
 
 
 # -- one cell ----------------------------------------------------------------------------------------------------------
-cdef inline double real_of(const uint8_t* cell, uint32_t width) noexcept nogil:
+cdef inline double real_cell(const uint8_t* cell, uint32_t width) noexcept nogil:
     cdef float single
     cdef double value
     if width == 4:
@@ -51,7 +41,7 @@ cdef Order order_of(CellKind kind, uint32_t width, const uint8_t* a, size_t a_si
             compared = (a_size > b_size) - (a_size < b_size)
         return ORDER_LESS if compared < 0 else ORDER_GREATER if compared > 0 else ORDER_EQUAL
     if kind == CELL_REAL:
-        v, w = real_of(a, width), real_of(b, width)
+        v, w = real_cell(a, width), real_cell(b, width)
         return ORDER_LESS if v < w else ORDER_GREATER if v > w else ORDER_EQUAL if v == w else ORDER_NONE
     if width == 16:
         x, y = read_integer(a + 8, 8), read_integer(b + 8, 8)
@@ -191,7 +181,7 @@ cdef void _in_integer_list(const Test* test, const uint8_t* values, int64_t coun
 
 
 cdef void _compare_reals(const Test* test, const uint8_t* values, int64_t count, uint8_t* picked) noexcept nogil:
-    cdef double value = real_of(test.values[0].data, test.width)
+    cdef double value = real_cell(test.values[0].data, test.width)
     cdef const double* doubles = <const double*> values
     cdef const float* singles = <const float*> values
     cdef uint8_t less = test.less, equal = test.equal, greater = test.greater

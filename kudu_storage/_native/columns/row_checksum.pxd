@@ -1,9 +1,4 @@
 """Buffers small cells for the row checksum. Used for column blocks and for MemRowSets."""
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.base.crc32c cimport crc32c_extend
 
 cdef enum:
     # Small cells are gathered, because one CRC over many bytes is far cheaper than many over a few.

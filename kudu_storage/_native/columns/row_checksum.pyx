@@ -5,10 +5,7 @@ A row's checksum is the CRC-32C of these bytes, column after column:
 and a tablet's is their sum, so that neither order nor batches matter. Source: tserver/tablet_service.cc,
 ScanResultChecksummer. Nullable is what the schema says, not whether the block holds nulls.
 """
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
 
-from kudu_storage._native.columns.block cimport KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers
 
 cdef uint32_t row_checksum(const BlockBuffers* block, const uint8_t* nullable, int64_t row, Gather* gather) noexcept nogil:
     cdef int32_t position

@@ -4,11 +4,6 @@ A row's hash is the 128-bit SipHash-1-3, with a key of zeros, of these bytes, co
     u64 0 for NULL, or else 1 + the size of the cell | the cell | zeros up to a multiple of 8 bytes
 and that of many rows is their sum. Unlike the CRCs of row_checksum.pyx, it is not linear, so changes do not cancel.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.columns.block cimport KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers
 
 cdef struct State:
     uint64_t v0, v1, v2, v3

@@ -3,25 +3,6 @@
 The encodings are described in docs/formats/rows.md. A writer's plan of the columns is made once a block from its schema;
 no Python object is made for a cell.
 """
-import json
-
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, ColumnBuffers
-from kudu_storage._native.columns.integer_cells cimport integer_cell
-from kudu_storage._native.columns.text_forms cimport (
-    FORM_BOOL, FORM_BYTES, FORM_DATE, FORM_DECIMAL, FORM_DOUBLE, FORM_FLOAT, FORM_INTEGER, FORM_TEXT, FORM_TIME, Form,
-)
-from kudu_storage._native.encoding.numbers cimport (
-    NUMBER_TEXT_BYTES_MAX, write_decimal, write_double, write_float, write_int64,
-)
-from kudu_storage._native.encoding.utf8 cimport utf8_step
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     OUT_BYTES_FIRST = 65536
@@ -31,11 +12,7 @@ cdef enum:
     BYTE_ESCAPED = 1
     BYTE_HIGH = 2
     # From 0001-01-01 to 9999-12-31, in days since 1970: the dates that readers know.
-    DAY_FIRST = -719162
-    DAY_LAST = 2932896
-    DAYS_BEFORE_1970 = 719468       # since 0000-03-01, where a year begins whose leap day is its last
 
-cdef int64_t MICROS_A_DAY = 86400000000
 
 cdef struct Out:
     uint8_t* data

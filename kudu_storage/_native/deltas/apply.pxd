@@ -3,14 +3,6 @@
 A batch is prepared once: liveness of each row, and for each column the cells that change, by ascending row. Columns are
 then patched one by one, so that those not wanted yet cost nothing.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBuffers
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.deltas.change_list cimport Delta, DeltaFault
-from kudu_storage._native.rows.mvcc cimport Snapshot
-from kudu_storage._native.rows.layout cimport RowLayout
 
 cdef struct CellUpdate:
     uint32_t row                # in the batch

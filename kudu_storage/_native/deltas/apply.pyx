@@ -4,34 +4,13 @@ Knows deltas, snapshots and columns; nothing of files. Invariants: docs/internal
  L1  updates[c] holds at most one entry a row, rows ascending, rows of the batch only.
  L2  A batch of deltas that does not fit the layout raises and leaves the applier without a batch.
 """
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.cfile.block cimport column_reserve
-from kudu_storage._native.columns.block cimport (
-    KIND_FIXED, ColumnBlock, block_append_bytes, block_init_column, block_new, block_release,
-)
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_room
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, CHANGE_UPDATE, DELTA_BAD_CELL, DELTA_FINE, DELTA_NULL_FORBIDDEN,
-    DELTA_WRONG_WIDTH, ChangeCell, Delta, DeltaRun, change_next, change_open, raise_delta_fault,
-)
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore, collect_needed
-from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.prefetch cimport prefetch
-from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
-
-from kudu_storage.schema.schema import with_deleted_column
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     BATCH_ROWS_MAX = 1 << 24
     PREFETCH_ENTRIES = 16       # the changes of a delta memory store are scattered
 
 # Consecutive deltas of one store that name rows of the batch.
-cdef struct Slice:
+cdef struct DeltaSlice:
     const Delta* deltas
     size_t count
     uint8_t redo
@@ -56,12 +35,12 @@ cdef inline bint _relevant(const SnapshotInfo* snapshot, const Delta* delta, uin
 
 cdef int _gather(DeltaApplier self) noexcept nogil:
     """Put the relevant deltas into `entries` by row, each row's in the order of stores and files."""
-    cdef const Slice* slices = <const Slice*> self.slices.data
-    cdef size_t slice_count = self.slices.size // sizeof(Slice), s, i, total = 0, count = 0
+    cdef const DeltaSlice* slices = <const DeltaSlice*> self.slices.data
+    cdef size_t slice_count = self.slices.size // sizeof(DeltaSlice), s, i, total = 0, count = 0
     cdef uint32_t* places = self.counts
     cdef uint32_t* place
     cdef int64_t row
-    cdef const Slice* part
+    cdef const DeltaSlice* part
     cdef Entry* entries
     for s in range(slice_count):
         total += slices[s].count
@@ -194,9 +173,9 @@ cdef inline bint _older(const Mark* one, const Mark* other) noexcept nogil:
 
 cdef int _mark_all(DeltaApplier self) noexcept nogil:
     """For each row its oldest and newest delta that is applied in `snapshot` and not in `since`."""
-    cdef const Slice* slices = <const Slice*> self.slices.data
+    cdef const DeltaSlice* slices = <const DeltaSlice*> self.slices.data
     cdef size_t s, i
-    cdef const Slice* part
+    cdef const DeltaSlice* part
     cdef const Delta* delta
     cdef MarkPair* pairs
     cdef MarkPair* pair
@@ -207,7 +186,7 @@ cdef int _mark_all(DeltaApplier self) noexcept nogil:
     if pairs == NULL:
         return -1
     memset(pairs, 0, <size_t> self.row_count * sizeof(MarkPair))
-    for s in range(self.slices.size // sizeof(Slice)):
+    for s in range(self.slices.size // sizeof(DeltaSlice)):
         part = &slices[s]
         for i in range(part.count):
             delta = &part.deltas[i]
@@ -421,7 +400,7 @@ cdef int _reserve(DeltaApplier self, int64_t row_count) except -1:
 
 
 cdef int _add_run(DeltaApplier self, DeltaRun run, int64_t row_count, bint undo) except -1:
-    cdef Slice part
+    cdef DeltaSlice part
     cdef Py_ssize_t first
     if run.undo != undo:
         raise InternalError("UNDO and REDO deltas were mixed up")
@@ -434,7 +413,7 @@ cdef int _add_run(DeltaApplier self, DeltaRun run, int64_t row_count, bint undo)
     part.count = <size_t> (run.first_at(<uint64_t> (self.first_row + row_count)) - first)
     part.redo = not undo
     if part.count:
-        buffer_append(&self.slices, <const uint8_t*> &part, sizeof(Slice))
+        buffer_append(&self.slices, <const uint8_t*> &part, sizeof(DeltaSlice))
     return 0
 
 
@@ -453,12 +432,12 @@ cdef Py_ssize_t _collect(DeltaApplier self, DeltaMemStore memory, int64_t row_co
 
 
 cdef void _add_collected(DeltaApplier self, Py_ssize_t first, Py_ssize_t end) noexcept:
-    cdef Slice part
+    cdef DeltaSlice part
     if first < end:
         part.deltas = <const Delta*> self.memory_deltas.data + first
         part.count = <size_t> (end - first)
         part.redo = 1
-        buffer_append(&self.slices, <const uint8_t*> &part, sizeof(Slice))
+        buffer_append(&self.slices, <const uint8_t*> &part, sizeof(DeltaSlice))
 
 
 cdef int _add_memory(DeltaApplier self, DeltaMemStore flushing, DeltaMemStore memory, int64_t row_count) except -1:

@@ -8,14 +8,6 @@
 Order of a file: REDO by row, then timestamp ascending; UNDO by row, then timestamp descending. Equal (row, timestamp) keep
 the order in which they are to be applied. Source: tablet/deltafile.h, common/row_changelist.h, tablet/delta_key.h.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBuffers
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice
-from kudu_storage._native.rows.layout cimport LayoutInfo
-from kudu_storage._native.rows.decoded_row cimport DecodedRow
 
 cdef enum:
     CHANGE_UPDATE = 1

@@ -3,21 +3,6 @@
 D1  A DeltaRun's deltas were parsed to their last byte: code that applies them need not look for cut-off cells again.
 D2  A DeltaRun is in the order of its kind, UNDO or REDO, and names only rows that its rowset has.
 """
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.buffer_pool cimport pool_grow
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_room
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, ColumnBlock, block_new, block_release, block_retain,
-)
-from kudu_storage._native.encoding.cursor cimport cursor_left, cursor_of, read_slice, read_varint
-from kudu_storage._native.rows.decoded_row cimport CELL_SET, CELL_UNSET
-
-from kudu_storage.schema import types
-from kudu_storage.schema.schema import ColumnSchema, Schema
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     # common/limits.py: CELL_BYTES_MAX and COLUMN_ID_MAX

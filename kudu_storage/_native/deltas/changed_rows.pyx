@@ -1,16 +1,4 @@
 """Finds the rows of a rowset that a diff scan must read: those with a delta between its two snapshots. Pure."""
-cimport cython
-from libc.stddef cimport size_t
-from libc.stdint cimport uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.atomics cimport load_acquire, load_pointer
-from kudu_storage._native.deltas.change_list cimport DeltaRun
-from kudu_storage._native.deltas.memstore cimport PAGE_ROWS, ChangeNode, DeltaMemStore
-from kudu_storage._native.rows.mvcc cimport Snapshot
-
-from kudu_storage.errors import InvalidArgument
 
 
 @cython.final

@@ -1,5 +1,4 @@
 """The cells of a delta file, which go to that file while a flush or compaction still produces them."""
-from kudu_storage._native.deltas.change_list cimport DeltaCells
 
 cdef enum:
     DRAIN_BYTES = 1 << 20

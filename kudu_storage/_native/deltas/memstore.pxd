@@ -8,12 +8,6 @@ rowset's rows are numbered densely. 256 rows make a page, which exists once one 
 Writers take the lock. Readers take none: heads and links are published with release, nodes never change but for the link
 that a late change of lower timestamp is put into, and nothing is freed before the store is.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.arena cimport Arena
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.base.posix cimport pthread_mutex_t
 
 cdef enum:
     PAGE_SHIFT = 8

@@ -6,26 +6,6 @@ Invariants:
  T3  lowest_log_index never goes up.
  T4  Behind its heads, a page has a bit for each row. It is set once the row has a change, so that scans pass the others.
 """
-from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
-from kudu_storage._native.base.atomics cimport load_acquire, load_pointer, store_pointer, store_release
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_append_fixed32, buffer_free
-from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_UPDATE, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault, change_next,
-    change_open, raise_delta_fault,
-)
-from kudu_storage._native.deltas.drained_cells cimport drain_if_full
-from kudu_storage._native.base.posix cimport (
-    pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
-)
-
-from kudu_storage._native.deltas.change_list import decode_change
-from kudu_storage.errors import InvalidArgument
 
 _ROW_COUNT_MAX = 2**32 - 1              # ordinals are 32-bit
 
@@ -158,7 +138,7 @@ cdef class DeltaMemStore:
         return _change(<const ChangeNode*> arena_at(&self.arena, ref))[0] == CHANGE_DELETE
 
     cdef int collect(self, uint64_t first, uint64_t end, ByteBuffer* deltas) noexcept nogil:
-        return _collect(self, first, end, NULL, deltas)
+        return _collect_range(self, first, end, NULL, deltas)
 
     # -- what Python calls -----------------------------------------------------------------------------------------
     def add(self, row, timestamp, bytes change not None, *, log_index=None):
@@ -316,10 +296,10 @@ cdef int collect_needed(DeltaMemStore store, uint64_t first, uint64_t end, uint6
                         ByteBuffer* deltas) noexcept nogil:
     cdef Sieve sieve
     sieve.before, sieve.since = before, since
-    return _collect(store, first, end, &sieve, deltas)
+    return _collect_range(store, first, end, &sieve, deltas)
 
 
-cdef int _collect(DeltaMemStore store, uint64_t first, uint64_t end, Sieve* sieve, ByteBuffer* deltas) noexcept nogil:
+cdef int _collect_range(DeltaMemStore store, uint64_t first, uint64_t end, Sieve* sieve, ByteBuffer* deltas) noexcept nogil:
     cdef uint32_t[PAGE_ROWS] refs
     cdef uint64_t[PAGE_ROWS] rows
     cdef uint64_t page_end

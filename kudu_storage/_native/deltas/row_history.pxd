@@ -2,12 +2,6 @@
 
 The table in docs/internals/tablet.md (Flush of a MemRowSet) says what becomes what. Used by flushes, merge and major compactions.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.deltas.change_list cimport DeltaCells
-from kudu_storage._native.rows.layout cimport RowLayout
 
 cdef enum:
     # Deltas that were read from files are released after so many bytes, even in the middle of a row.

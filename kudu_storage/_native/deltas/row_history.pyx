@@ -4,16 +4,6 @@ H1  Cells of the row and UNDOs written so far always lead back, newest UNDO firs
 H2  A row that is dead keeps the cells it died with.
 H3  UNDOs are made oldest first and written newest first. With scratch space, at most a chunk of them is in memory.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport SIZE_MAX
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcpy
-
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, CHANGE_UPDATE, change_put, change_start,
-)
-from kudu_storage._native.deltas.drained_cells cimport drain_if_full
 
 cdef enum:
     IDLE_BYTES_MAX = 256 << 10      # of buffers between two rows: a merge has a history for each input

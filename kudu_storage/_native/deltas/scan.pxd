@@ -1,12 +1,4 @@
 """Reads the deltas of several stores incrementally, as one ordered sequence, for compactions. See scan.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.columns.block cimport BlockBuffers
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.deltas.change_list cimport Delta, DeltaFault
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
 
 cdef struct DeltaPiece:
     BlockBuffers* block                     # whose bytes the deltas point into

@@ -5,14 +5,6 @@ X2  The bytes of a delta that was peeked at stay until release(): a row's deltas
 X3  Pieces are read without the GIL: the compacting thread takes it once a batch, and writers hardly wait for it.
 May not touch: files, but through a column reader. One thread for each object.
 """
-from libc.stdlib cimport calloc, free, malloc
-
-from kudu_storage._native.cfile.reader cimport CFileReader
-from kudu_storage._native.columns.block cimport KIND_BINARY, block_init_column, block_new, block_release
-from kudu_storage._native.base.byte_buffer cimport buffer_free
-from kudu_storage._native.deltas.change_list cimport DELTA_FINE, DeltaCells, delta_parse_all, raise_delta_fault
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     MEMORY_ROWS = 4096          # a piece of a DeltaMemStore

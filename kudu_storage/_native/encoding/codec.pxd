@@ -1,6 +1,4 @@
 """The four codecs of log entries and of column file blocks, by Kudu's CompressionType numbers."""
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint64_t
 
 cdef enum:
     CODEC_NONE = 1

@@ -3,22 +3,6 @@
 No size prefix and no frame anywhere: the caller knows the size from the entry header or block header, and gets exactly
 that many bytes or a failure.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from cpython.buffer cimport PyBUF_READ, PyBUF_SIMPLE, PyBUF_WRITE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.memoryview cimport PyMemoryView_FromMemory
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of, read_varint
-from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress, lz4_decompress
-
-import zlib as _zlib
-
-from cramjam import snappy as _snappy
-
-from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
-from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded, Unsupported
 
 # Most output bytes one input byte can stand for. LZ4: a length byte of 255. Snappy: 64 bytes from a 3-byte copy.
 # Deflate: 258 bytes from two 1-bit codes.

@@ -1,9 +1,4 @@
 """Encodes protobuf fields for Python code, which then need not build and serialize a small message."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
 
 cdef enum:
     WIRE_VARINT = 0

@@ -1,6 +1,4 @@
 """LZ4 raw blocks (no frame, no size prefix) through the `lz4` wheel's own C code."""
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
 
 # Bytes written to `target`, or -1: not an LZ4 block, or it does not fit. Never reads or writes outside the two windows.
 cdef Py_ssize_t lz4_decompress(const uint8_t* source, size_t source_bytes,

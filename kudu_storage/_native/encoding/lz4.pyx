@@ -4,12 +4,6 @@ The wheel's extension module exports the C functions of liblz4. They are looked 
 one is missing (a distribution may hide the symbols) or misbehaves, the wheel's Python function is called for each block
 with the GIL held. Sizes are ints in that C interface: callers keep them below limits.ENTRY_BATCH_BYTES_MAX.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
-from libc.string cimport memcmp, memcpy
-
-import lz4.block as _package
 
 cdef extern from "dlfcn.h" nogil:
     void* dlopen(const char* path, int flags) noexcept nogil

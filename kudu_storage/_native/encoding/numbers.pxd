@@ -1,5 +1,4 @@
 """Numbers as decimal text, without the GIL and without the locale. Every writer returns the number of bytes written."""
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 cdef enum:
     NUMBER_TEXT_BYTES_MAX = 48      # the longest text below: a sign, 39 digits, "0." in front

@@ -6,8 +6,6 @@ than 20 wide, so that it holds a multiple of 10 or, failing that, of 1: the shor
 a quarter, with one 128-bit approximation of the power of ten a number; bits lost to it are kept as a sticky last bit.
 The powers are worked out exactly when the module is loaded.
 """
-from libc.stdint cimport int32_t, uint64_t
-from libc.string cimport memcpy, memset
 
 cdef extern from * nogil:
     """

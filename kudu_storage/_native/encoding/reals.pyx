@@ -4,10 +4,6 @@ D. Lemire, "Number parsing at a gigabyte per second", and N. Mushtak and D. Lemi
 digits, shifted up to 64 bits, times the upper 128 bits of the power of ten give more bits than the number has, and enough to
 round it right. Below, `bits` are those of the fraction: 52 and 23.
 """
-from libc.stdint cimport int32_t, uint32_t, uint64_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.encoding.numbers cimport POWER_MAX, POWER_MIN, power_of_ten
 
 cdef extern from * nogil:
     """
@@ -37,7 +33,6 @@ cdef enum:
     # those below -27, rounded down.
     EXACT_MIN = -27
     EXACT_MAX = 55
-    POWER_COUNT = POWER_MAX - POWER_MIN + 1
 
 cdef uint64_t[POWER_COUNT] _high
 cdef uint64_t[POWER_COUNT] _low

@@ -1,13 +1,4 @@
 """Steps backwards through the keys of a MemRowSet, whose leaves are linked only forwards. It follows memrowset.M5."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp
-
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.posix cimport pthread_mutex_lock, pthread_mutex_unlock
-from kudu_storage._native.memrowset.memrowset cimport (
-    Inner, Leaf, MemRowSet, RowCursor, RowHeader, key_of, key_size_of,
-)
 
 cdef struct Key:
     const uint8_t* data         # NULL: above all keys

@@ -1,8 +1,4 @@
 """Looks up one row of a MemRowSet by key at a snapshot, with RowScan's result but without the cost of a scan."""
-from kudu_storage._native.memrowset.memrowset cimport MemRowSet
-from kudu_storage._native.rows.mvcc cimport SnapshotInfo
-from kudu_storage._native.rows.row_cells cimport FoundCell
-from kudu_storage._native.rows.layout cimport LayoutInfo
 
 # Fills a cell for each column of the layout, which point into the MemRowSet; False: no such row at the snapshot. `rows` is
 # shared or frozen. A column that the row was stored without has its read default, or is NULL.

@@ -4,20 +4,7 @@
      change.
  L2  Newest version first; for each cell the first that is applied and sets it wins (_resolve in memrowset.pyx says the same).
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memset
 
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.atomics cimport load_acquire
-from kudu_storage._native.memrowset.memrowset cimport (
-    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, UpdatedCell, VersionHeader,
-    cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell, stored_row_of,
-)
-from kudu_storage._native.rows.mvcc cimport SnapshotInfo, snapshot_applied
-from kudu_storage._native.rows.row_cells cimport FoundCell
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, column_of_id
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET, CELL_UNSET
 
 cdef bint find_in_memory(MemRowSet rows, const LayoutInfo* layout, const SnapshotInfo* snapshot, bytes key,
                          FoundCell* cells) except -1:

@@ -19,15 +19,6 @@ Objects in the arena, all little-endian, 8-byte aligned:
              UPDATE's payload is a list of: u32 column | u32 size + 1 (0: NULL) | bytes       by column id
              REINSERT's is a stored row
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy
-
-from kudu_storage._native.base.arena cimport Arena, arena_at
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.posix cimport pthread_mutex_t
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo
-from kudu_storage._native.rows.decoded_row cimport DecodedRow
 
 cdef enum:
     LEAF_CAPACITY = 64

@@ -1,19 +1,4 @@
 """The MemRowSet: a tablet's in-memory rows, ordered by key. The layout and the invariants are in memrowset.pxd."""
-from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcmp, memcpy, memmove, memset
-
-from kudu_storage._native.base.arena cimport arena_alloc, arena_at, arena_free, arena_init
-from kudu_storage._native.base.atomics cimport kudu_load, kudu_store, store_release
-from kudu_storage._native.base.key_prefix cimport key_prefix
-from kudu_storage._native.base.posix cimport (
-    pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
-)
-from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayout
-from kudu_storage._native.rows.decoded_row cimport CELL_SET, CELL_UNSET
-
-from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
 
 cdef enum:
     NEAR_BYTES_MAX = 512        # Rows that follow each other this closely count as sequential.

@@ -3,34 +3,6 @@
 A scan may run beside the writer (memrowset.M5), so it reads the tree only through a RowCursor.
 May not touch: files, the tree's nodes.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport UINT64_MAX, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy, memset
-
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.atomics cimport load_acquire
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
-from kudu_storage._native.base.key_prefix cimport swap_bytes
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column,
-    block_init_unset, block_new, block_release, block_reserve_bytes,
-)
-from kudu_storage._native.memrowset.memrowset cimport (
-    LAYOUT_GHOST, LEAF_CAPACITY, VERSION_DELETE, VERSION_REINSERT, VERSION_UPDATE, MemRowSet, RowCursor, RowHeader,
-    UpdatedCell, VersionHeader, compare_rows, cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell,
-    stored_row_of,
-)
-from kudu_storage._native.rows.key_intervals cimport NEXT_AT_TARGET, NEXT_HERE, KeyIntervals, NextKey
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo, snapshot_applied
-from kudu_storage._native.columns.row_checksum cimport Gather, add, flush
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayout, column_of_id
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET, CELL_UNSET
-
-from kudu_storage.schema.schema import with_deleted_column
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     BLOCK_BINARY_BYTES = 1 << 20        # a scan's block ends when its binary cells have so many

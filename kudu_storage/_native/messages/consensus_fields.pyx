@@ -6,15 +6,6 @@ goes on with it: protobuf reads it, and names what is wrong. So nothing here may
     ConsensusRequestPB     1 tablet_id  3 caller_uuid... see the enum     ConsensusResponsePB   1 responder_uuid
     ConsensusStatusPB      1 last_received  2 last_committed_idx  4 last_received_current_leader      OpId  1 term  2 index
 """
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.tuple cimport PyTuple_Check, PyTuple_GET_ITEM, PyTuple_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of
-from kudu_storage._native.encoding.canonical_field cimport read_usual_field
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
 
 cdef enum:
     WIRE_VARINT = 0

@@ -9,30 +9,8 @@ that is behind, which an executor's thread prepares while the loop serves the ot
 
 May not touch: files, locks, requests' contents (a ReplicateMsg is parsed as far as entry.pyx does it).
 """
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport UINT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, realloc
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
-from kudu_storage._native.wal.entry cimport (
-    ENTRY_REPLICATE,
-    OP_CHANGE_CONFIG,
-    OP_NO_OP,
-    LogEntry,
-    next_entry,
-)
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES
-from kudu_storage._native.wal.entries cimport CachedBatch
-from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size
-
-from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument
 
 cdef enum:
-    WIRE_FIXED64 = 1
-    WIRE_BYTES = 2
     OPS_FIELD = 6               # ConsensusRequestPB.ops
     OPS_TAG = 0x32
     ENTRY_TAG = 0x0A            # LogEntryBatchPB.entry

@@ -4,6 +4,8 @@ framing.F5 hold here.
 
 A header that is not as writers write it (unknown or doubled fields, corruption) or that tells of an error gives None, and
 rpc/core/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
+
+It is an extension module of its own, so that RPC does not load the log's.
 """
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_FillInfo, PyBuffer_Release, PyObject_CheckBuffer, PyObject_GetBuffer
@@ -14,7 +16,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from kudu_storage._native.base.buffer_pool cimport pool_give, pool_take
+from kudu_storage._native.base._extension cimport pool_give, pool_take
 from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_slice, read_varint
 from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_varint, varint_size

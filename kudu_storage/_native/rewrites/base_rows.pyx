@@ -1,22 +1,7 @@
-"""Reads a rowset's base data for compactions. Declared in base_rows.pxd. Files are read only through column readers."""
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
+"""Reads a rowset's base data in batches, through column readers, and applies deltas to its rows for compactions."""
 
-from kudu_storage._native.deltas.change_list cimport check_cell
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.cfile.reader cimport CFileReader
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, ColumnBlock, block_append_bytes, block_init_column, block_new, block_release,
-)
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, change_next, change_open,
-)
-from kudu_storage._native.deltas.row_history cimport HISTORY_FINE
-from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
-
-from kudu_storage.errors import BadFormat, InvalidArgument
+cdef enum:
+    BATCH_BINARY_BYTES = 1 << 20            # a batch that is written ends when its byte strings take so much
 
 cdef enum:
     ROWS_FIRST = 4                  # their size is not known yet
@@ -35,6 +20,13 @@ cdef class BaseRows:
         batch_bytes: of cells in memory at a time, about.
     Raises: BadFormat for a column file of another type or number of rows.
     """
+    cdef readonly RowLayout layout
+    cdef readonly int64_t row_count
+    cdef list cursors                       # by column: ColumnCursor, or None: the rowset lacks it
+    cdef void** raw                         # the same, borrowed; NULL for None
+    cdef int64_t next_row
+    cdef int64_t batch_rows                 # wanted next; follows the size of rows
+    cdef int64_t batch_bytes
 
     def __cinit__(self, RowLayout layout not None, readers, int64_t row_count, *, int64_t batch_bytes=BATCH_BYTES):
         cdef CFileReader reader
@@ -68,6 +60,7 @@ cdef class BaseRows:
         free(self.raw)
 
     cdef BlockBuffers* load(self) except? NULL nogil:
+        """The next batch with one reference for the caller, or NULL at the end. May block on disk."""
         cdef int64_t count = min(self.batch_rows, self.row_count - self.next_row)
         cdef int64_t binary_bytes = -1
         cdef BlockBuffers* block
@@ -131,6 +124,7 @@ cdef int _fill_default(const ColumnLayout* info, ColumnBuffers* column, int64_t 
 
 # -- rows --------------------------------------------------------------------------------------------------------------
 cdef void begin_row(RowHistory history, const BlockBuffers* block, int64_t row) noexcept nogil:
+    """One row of a block into the history, which points into the block."""
     cdef const ColumnBuffers* column
     cdef int32_t i
     history.begin()
@@ -146,6 +140,7 @@ cdef void begin_row(RowHistory history, const BlockBuffers* block, int64_t row) 
 
 
 cdef HistoryFault apply_redo(RowHistory history, const Delta* delta, DeltaFault* fault) noexcept nogil:
+    """Leads a row forward by one REDO. `fault` is set when its cells do not fit; else the history's own."""
     cdef Cursor change = cursor_of(delta.change, delta.change_bytes)
     cdef ChangeCell cell
     cdef uint8_t type = 0
@@ -182,6 +177,7 @@ cdef HistoryFault apply_redo(RowHistory history, const Delta* delta, DeltaFault*
 
 
 cdef int emit_row(RowHistory history, BlockBuffers* block, size_t* binary_bytes) noexcept nogil:
+    """The history's cells as the next row of `block`. 0, or -1: no memory."""
     cdef int64_t row = block.row_count
     cdef int32_t i
     cdef ColumnBuffers* column
@@ -204,6 +200,7 @@ cdef int emit_row(RowHistory history, BlockBuffers* block, size_t* binary_bytes)
 
 
 cdef BlockBuffers* new_rows(const LayoutInfo* layout, int64_t capacity) noexcept nogil:
+    """Buffers for all columns of the layout. NULL: no memory."""
     cdef BlockBuffers* block = block_new(layout.column_count, capacity)
     cdef const ColumnLayout* info
     cdef int32_t i

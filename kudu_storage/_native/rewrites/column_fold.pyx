@@ -5,24 +5,6 @@ Y2  For each snapshot from the history mark on, a row's cells and liveness are w
 A row with a REINSERT (old servers wrote such in REDO files) is left as it is: an UNDO at the time it died would need
 cells that are folded already when the row is merged later. May not touch: files, but through column readers. One thread.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.deltas.change_list cimport check_cell
-from kudu_storage._native.rewrites.base_rows cimport BaseRows, begin_row, emit_row, new_rows
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock, block_release
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault,
-    change_next, change_open, change_put, change_start, raise_delta_fault,
-)
-from kudu_storage._native.deltas.scan cimport DeltaMerge
-from kudu_storage._native.deltas.drained_cells cimport drain_if_full
-from kudu_storage._native.deltas.row_history cimport DELTA_OVERHEAD_BYTES, PASSED_BYTES_MAX, RowHistory, spill_if_full
-from kudu_storage._native.rows.layout cimport RowLayout, column_of_id
-
-from kudu_storage.errors import InvalidArgument
 
 
 cdef class ColumnFold:

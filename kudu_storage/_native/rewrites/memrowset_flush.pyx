@@ -6,31 +6,6 @@ F2  Rows are numbered in key order without gaps; a row that is left out takes no
 F3  What changes after the snapshot is not looked at by FlushScan; MissedChanges hands it over.
 May not touch: files. One thread for each object.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.atomics cimport load_acquire
-from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
-from kudu_storage._native.rewrites.base_rows cimport BATCH_BINARY_BYTES, emit_row, new_rows
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
-)
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
-from kudu_storage._native.deltas.change_list cimport CHANGE_DELETE, CHANGE_UPDATE, DeltaCells, change_put, change_start
-from kudu_storage._native.memrowset.memrowset cimport (
-    LAYOUT_GHOST, VERSION_DELETE, VERSION_REINSERT, MemRowSet, RowCursor, RowHeader, UpdatedCell, VersionHeader,
-    cursor_at_row, key_of, key_size_of, read_updated_cell, stored_cell, stored_row_of,
-)
-from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
-from kudu_storage._native.deltas.drained_cells cimport drain_if_full
-from kudu_storage._native.deltas.row_history cimport HISTORY_FINE, HistoryFault, RowHistory, spill_if_full
-from kudu_storage._native.rows.layout cimport ColumnLayout, LayoutInfo, RowLayout, column_of_id
-
-from kudu_storage._native.deltas.change_list import CELL_SCHEMA
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef enum:
     PREFETCH_ROWS = 4
@@ -43,7 +18,7 @@ cdef enum Outcome:
     ROW_BAD_HISTORY = -3            # an update of a dead row, or the like: a bug
     ROW_MISSED_REINSERT = -4        # a row was reinserted after inserts should have gone to the next MemRowSet
 
-_WHY = {
+_WHY_NOT_FLUSHED = {
     ROW_NOT_APPLIED: "a MemRowSet is flushed at a snapshot that lacks one of its inserts",
     ROW_BAD_HISTORY: "a row's versions in a MemRowSet contradict each other",
     ROW_MISSED_REINSERT: "a row was reinserted in a MemRowSet that is being flushed",
@@ -149,7 +124,7 @@ cdef class FlushScan:
             if status == ROW_NO_MEMORY:
                 raise MemoryError()
             if status < 0:
-                raise InternalError(_WHY[status])
+                raise InternalError(_WHY_NOT_FLUSHED[status])
             return None
         rows_block = ColumnBlock.wrap(block, self.layout.schema)
         return rows_block, ColumnBlock.wrap(keys, CELL_SCHEMA), live
@@ -323,7 +298,7 @@ cdef class MissedChanges:
         if outcome == ROW_NO_MEMORY:
             raise MemoryError()
         if outcome < 0:
-            raise InternalError(_WHY[outcome])
+            raise InternalError(_WHY_NOT_FLUSHED[outcome])
         return row
 
 

@@ -9,35 +9,6 @@ Z2  At most one row of a key is live. Rows come out in key order, numbered witho
 Z3  Dropped is: an UNDO before the history mark, and a row that died before it. All else stays.
 May not touch: files, but through column readers. One thread for each object.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, malloc, qsort
-from libc.string cimport memset
-
-from kudu_storage._native.rewrites.base_rows cimport BATCH_BINARY_BYTES, BaseRows, apply_redo, begin_row, emit_row, new_rows
-from kudu_storage._native.cfile.index cimport compare_bytes
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    block_release,
-)
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_DELETE, CHANGE_REINSERT, CHANGE_UPDATE, DELTA_FINE, ChangeCell, Delta, DeltaCells, DeltaFault, change_next,
-    change_open, change_put, change_start, raise_delta_fault,
-)
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
-from kudu_storage._native.deltas.scan cimport DeltaMerge, MemoryDeltas
-from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
-from kudu_storage._native.deltas.drained_cells cimport drain_if_full
-from kudu_storage._native.deltas.row_history cimport (
-    DELTA_OVERHEAD_BYTES, HISTORY_FINE, PASSED_BYTES_MAX, RowHistory, Undo, spill_if_full,
-)
-from kudu_storage._native.rows.layout cimport RowLayout, column_of_id
-from kudu_storage._native.rows.decoded_row cimport CELL_SET, RowScratch, encode_key
-
-from kudu_storage._native.deltas.change_list import CELL_SCHEMA
-from kudu_storage.errors import Contradiction, InternalError, InvalidArgument
 
 cdef enum:
     LEFT_OUT = 0xFFFFFFFF           # a place of a row that has none
@@ -51,7 +22,7 @@ cdef enum Trouble:
     TWO_LIVE = -5
     DISORDER = -7
 
-cdef dict _WHY = {
+cdef dict _WHY_NOT_MERGED = {
     BAD_HISTORY: "the REDOs of a row contradict each other",
     TWO_LIVE: "a key has two live rows",
     DISORDER: "the keys of a rowset are not in ascending order",
@@ -313,7 +284,7 @@ cdef class RowSetMerge:
         if status == NOT_APPLIED:
             raise InternalError("a rowset is merged at a snapshot that lacks a delta of one of its files")
         if status < 0:
-            raise Contradiction(_WHY[status])
+            raise Contradiction(_WHY_NOT_MERGED[status])
         return 0
 
 
@@ -442,7 +413,7 @@ cdef int _write_chain(RowSetMerge self, RowSetSource newest, int32_t count, Bloc
         _unspill(<RowSetSource> self.chain[i])
     if _write_undos(self, count, row, undo, kept) < 0:
         return NO_MEMORY
-    if kept and (_emit_key(newest.scratch, keys) < 0 or emit_row(newest.history, block, binary_bytes) < 0):
+    if kept and (_emit_merged_key(newest.scratch, keys) < 0 or emit_row(newest.history, block, binary_bytes) < 0):
         return NO_MEMORY
     for i in range(count):
         if (<RowSetSource> self.chain[i]).row & 255 == 255 or count > 1:
@@ -569,7 +540,7 @@ cdef int _copy_change(RowSetMerge self, uint32_t row, const Delta* delta, DeltaC
     return undo.append(row, delta.timestamp, self.change.data, self.change.size)
 
 
-cdef int _emit_key(RowScratch scratch, BlockBuffers* keys) noexcept nogil:
+cdef int _emit_merged_key(RowScratch scratch, BlockBuffers* keys) noexcept nogil:
     cdef ColumnBuffers* column = &keys.columns[0]
     if block_append_bytes(column, scratch.row.key, scratch.row.key_size) < 0:
         return -1
@@ -594,7 +565,7 @@ def as_inserted(ColumnBlock rows not None, RowLayout layout not None, uint64_t t
         raise MemoryError()
     result = ColumnBlock.wrap(keys, CELL_SCHEMA)
     with nogil:
-        while at < count and _encode_key_at(rows.buffers, at, layout, scratch) and _emit_key(scratch, keys) == 0 \
+        while at < count and _encode_key_at(rows.buffers, at, layout, scratch) and _emit_merged_key(scratch, keys) == 0 \
                 and undo.append(first_row + <uint32_t> at, timestamp, &delete, 1) >= 0:
             at += 1
     if at < count:

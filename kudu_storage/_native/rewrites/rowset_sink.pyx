@@ -3,17 +3,6 @@
 A StoreSink gathers as BlockSink does and hands what it gathered to a WritableBlock (kudu_storage.fs.blocks), so that small
 files share a container and all writes go through the store's disk. Syncs nothing: the store's commit does. One thread.
 """
-from cpython.buffer cimport PyBUF_READ
-from cpython.memoryview cimport PyMemoryView_FromMemory
-from libc.errno cimport EIO
-from libc.stdint cimport int64_t, uint8_t
-from libc.stdlib cimport free, malloc
-
-from kudu_storage._native.cfile.block_sink cimport BlockSink
-from kudu_storage._native.cfile.writer cimport BloomWriter, CFileWriter
-from kudu_storage._native.columns.block cimport KIND_BINARY, ColumnBlock, ColumnBuffers
-
-from kudu_storage.errors import InvalidArgument
 
 
 cdef class StoreSink(BlockSink):

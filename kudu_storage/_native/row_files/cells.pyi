@@ -1,4 +1,4 @@
-# The other functions have only native callers: see cells.pxd.
+# The other functions have only native callers: see cells.pyx.
 CELL_FAULTS: dict[int, str]
 CYCLE_S: int
 CYCLE_END_S: int

@@ -1,36 +1,102 @@
-"""Converts text fields to typed cells. Declared in cells.pxd. Pure.
+"""Converts text fields to the cells of one column, for a run of rows at a time and without the GIL. Pure.
+
+ L1  A cell holds exactly what its field says, or the field's row is the first that is not put, and a fault says why.
+ L2  What could be read in two ways is a fault until the plan says which one it is (`decimal_mark`, `date_order`).
 
 Most fields go a short way of their type in a loop of its own; what it does not know (blanks, groups of digits, words) goes through
 `slow_cell`, which knows everything.
 """
-from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.math cimport INFINITY, NAN
-from libc.string cimport memchr, memcmp, memcpy, memmove, memset
 
-from kudu_storage._native.columns.arrow_numbers cimport kudu_i128, kudu_u128
-from kudu_storage._native.columns.block cimport KIND_BINARY, ColumnBuffers, block_reserve_bytes
-from kudu_storage._native.encoding.reals cimport nearest_double, nearest_float
-from kudu_storage._native.encoding.utf8 cimport characters_of
-from kudu_storage._native.row_files.fields cimport FIELD_ESCAPED, FIELD_QUOTED, FIELD_SIZE, Field
-from kudu_storage._native.row_files.moments cimport (
-    MOMENT_CALENDAR, MOMENT_FINE, MOMENT_READ, MOMENT_SHORT_YEAR, MOMENT_UNDECIDED, ORDER_YEAR_FIRST, Moment, MomentFault,
-    read_moment, signs_of_date,
-)
-from kudu_storage._native.row_files.numerals cimport (
-    NUMERAL_DIGITS, NUMERAL_READ, NUMERAL_UNDECIDED, SIGN_COMMA_UNSURE, Numeral, NumeralFault, read_numeral, read_plain,
-    read_real, signs_of_numeral,
-)
-from kudu_storage._native.row_files.strings cimport from_base64, from_hex, unescaped_json, unquoted
+cdef enum CellForm:
+    FORM_INTEGER
+    FORM_BOOL
+    FORM_FLOAT
+    FORM_DOUBLE
+    FORM_DECIMAL
+    FORM_DATE
+    FORM_TIME
+    FORM_TEXT
+    FORM_BASE64
+    FORM_HEX
+    FORM_BYTES                      # BINARY whose bytes are the text's
 
-from kudu_storage.errors import InternalError
-from kudu_storage.schema.cell_rules import DAYS
+cdef enum CellFault:
+    CELL_PUT = 0
+    CELL_MEMORY
+    CELL_NULL                       # nothing there, and the column is not nullable
+    CELL_OTHER                      # no value of that type
+    CELL_RANGE
+    CELL_FRACTION                   # 3.5 for a column of whole numbers
+    CELL_DIGITS                     # more digits behind the point than the column has, or than 38 in all
+    CELL_CUT                        # 1.23E+15: digits that are not in the file
+    CELL_MARK                       # 1,234 while the decimal mark is not known
+    CELL_ORDER                      # 01/02/2026 while the order of day and month is not known
+    CELL_SHORT_YEAR
+    CELL_CALENDAR
+    CELL_FINE                       # parts of a microsecond
+    CELL_TIME_OF_DAY                # in a column of dates
+    CELL_NUMBER                     # a bare number in a column of times, dates or text
+    CELL_SKIPPED                    # a local time that the zone's clocks skipped
+    CELL_TWICE                      # a local time that they showed twice
+    CELL_LONG                       # characters of a VARCHAR
+    CELL_WORD                       # the word that means NULL in other columns, in one of text
+    CELL_EMPTY                      # quotes with nothing in them, which mean NULL in other columns
+    CELL_ESCAPE                     # a backslash with what no JSON has behind it
+
+cdef enum EmptyText:
+    EMPTY_IS_NULL
+    EMPTY_IS_TEXT
+    EMPTY_IS_MISSING                # a fault
+
+# Local time of a zone from `first_s` on; in seconds since 1970 as its clocks show them.
+cdef enum PieceKind:
+    PIECE_USUAL
+    PIECE_SKIPPED
+    PIECE_TWICE
+
+cdef struct ZonePiece:
+    int64_t first_s
+    int32_t offset_s                # east of UTC
+    PieceKind kind
+
+cdef struct Words:
+    const uint8_t* data             # each as a byte with its size and then its bytes
+    const uint8_t* end
+
+cdef struct CellPlan:
+    CellForm form
+    uint32_t width                  # bytes of a fixed cell
+    bint nullable
+    int32_t scale                   # decimals
+    kudu_i128 limit                 # decimals: absolute values are below it
+    uint32_t characters_max         # VARCHAR; 0: any number
+    uint8_t decimal_mark            # 0: not known
+    DateOrder date_order
+    int32_t century                 # moments.pyx; 0: not known
+    int32_t epoch_multiply          # bare numbers in a column of times: microseconds = number * multiply / divide
+    int32_t epoch_divide            # 0: there are no such numbers
+    EmptyText empty                 # text without quotes and without anything else
+    bint quoted_empty_is_null
+    bint quoted_empty_is_suspect    # other columns of the file write NULL so
+    bint guarded                    # the apostrophe before = + - @ comes off
+    bint json                       # fields are JSON's: bare ones are numbers and words, escapes are backslashes
+    bint backslash                  # a quote within quotes has a backslash in front, and is not written twice
+    Words nulls                     # words that stand for NULL in this column
+    Words suspects                  # words that do so in other columns of the file
+    const ZonePiece* zone           # of times without one
+    int32_t zone_count              # 0: UTC
+
+# What the field tells about its column: bits of numerals.pyx and moments.pyx, and these.
+cdef enum:
+    SIGN_VALUE = 512                # there is something
+    SIGN_NULL_WORD = 1024           # NULL, in a column that is not of text
+    SIGN_MICROS = 2048              # bare numbers in a column of times: microseconds since 1970 in the years 1973 to 9999
+    SIGN_EPOCH_UNSURE = 4096        # or any other number
+    SIGN_QUOTED_EMPTY = 8192        # quotes with nothing in them, in a column that is not of text
 
 cdef enum:
     SHORT_BYTES = 512               # the longest text of a value that is no text
     COPIED_BYTES = 16               # short texts are copied so many at a time
-    DIGITS_MAX = 38
 
 cdef int64_t DAY_MIN = DAYS.start, DAY_MAX = DAYS.stop - 1
 cdef int64_t MICROS_PER_DAY = 86400000000
@@ -73,6 +139,7 @@ _FORMS = {"BOOL": FORM_BOOL, "FLOAT": FORM_FLOAT, "DOUBLE": FORM_DOUBLE, "DATE":
 
 
 cdef int plan_type(CellPlan* plan, object column) except -1:
+    """Sets what the column's type decides in a plan that is otherwise zero."""
     cdef int32_t i
     plan.form = FORM_DECIMAL if column.type.is_decimal else _FORMS.get(column.type.name, FORM_INTEGER)
     plan.width = column.type.width_bytes
@@ -604,6 +671,9 @@ cdef int64_t put_texts(const CellPlan* plan, const Field* fields, int64_t count,
 # -- any column --------------------------------------------------------------------------------------------------------
 cdef int64_t put_cells(const CellPlan* plan, const Field* fields, int64_t count, const uint8_t* window,
                        ColumnBuffers* column, int64_t first_row, CellFault* fault) noexcept nogil:
+    """Puts the fields as rows first_row.. of the column, which has room for them. Returns how many fit before the
+    first that does not; `fault` says what is wrong with that one. `window` has 32 readable bytes behind each field.
+    """
     fault[0] = CELL_PUT
     if plan.form >= FORM_TEXT:
         return put_texts(plan, fields, count, window, column, first_row, fault)
@@ -619,6 +689,7 @@ cdef int64_t put_cells(const CellPlan* plan, const Field* fields, int64_t count,
 
 
 cdef void drop_cells(ColumnBuffers* column, int64_t first_row, int64_t end_row) noexcept nogil:
+    """Takes rows from `first_row` up to `end_row` out again."""
     cdef int64_t row
     if column.kind == KIND_BINARY:
         column.data_bytes = <size_t> column.offsets[first_row]

@@ -4,20 +4,6 @@
  V2  LF, CR and both end a row. Rows of nothing but empty fields are none, and so are those of blanks, unless they may be a key.
  V3  A row has as many fields as there are positions; more, if they are empty.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memchr
-
-from kudu_storage._native.row_files.fields cimport FIELD_ESCAPED, FIELD_QUOTED, FIELD_SIZE, Field
-from kudu_storage._native.row_files.marks cimport Marks, look_from, next_mark
-from kudu_storage._native.row_files.text_rows cimport (
-    ROW_BEHIND_QUOTE, ROW_CUT, ROW_FEWER_FIELDS, ROW_FOUND, ROW_LONG, ROW_MORE_FIELDS, ROW_OPEN_QUOTE, WINDOW_PADDING, RowFault, TextRows,
-    line_ends,
-)
-
-from kudu_storage.errors import InternalError
 
 cdef enum:
     ROW_MAX = 16777216

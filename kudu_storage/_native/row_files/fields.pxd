@@ -1,5 +1,4 @@
 """The positions of fields in a text, as the CSV and JSON readers find them. Columns are built from these."""
-from libc.stdint cimport uint32_t
 
 cdef enum:
     FIELD_QUOTED = 0x80000000       # in quotes: text, also if nothing is in them

@@ -3,22 +3,8 @@
  J1  Names are compared as they are written, escapes and all: what the same name in other writing means is asked again.
  J2  Most objects have their names in the order of the one before: the next name of that one is tried first.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcmp, memset
-
-from kudu_storage._native.row_files.fields cimport FIELD_ESCAPED, FIELD_QUOTED, FIELD_SIZE, Field
-from kudu_storage._native.row_files.marks cimport Marks, look_from, next_mark
-from kudu_storage._native.row_files.text_rows cimport (
-    ROW_CUT, ROW_FOUND, ROW_LONG, ROW_NEW_KEY, ROW_NO_OBJECT, ROW_SAME_KEY, ROW_SYNTAX, TextRows,
-)
-
-from kudu_storage.errors import InternalError
 
 cdef enum:
-    ROW_MAX = 16777216
     SHOWN_BYTES = 40                # of a text that is no JSON
     LEFT_OUT = -1
 

@@ -2,7 +2,6 @@
 
 The text has to end with one of the marks. Up to 64 bytes behind it are read.
 """
-from libc.stdint cimport uint8_t, uint64_t
 
 cdef extern from * nogil:
     """

@@ -4,5 +4,5 @@ def moment(text: bytes, order: str = "", century: int = 0) -> tuple[int, int, in
     `order`: "dmy", "mdy" or "ymd", "" for unknown. For messages and tests.
     """
 
-def signs(text: bytes) -> int:
-    """What it tells about the order of day and month, as bits of moments.pxd; for tests."""
+def date_signs(text: bytes) -> int:
+    """What it tells about the order of day and month, as bits of moments.pyx; for tests."""

@@ -1,12 +1,40 @@
-"""Parses dates and times in the formats that moments.pxd lists. Pure."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, memset
+"""Parses dates and times such as 2026-12-31, 31.12.2026, 12/31/2026 11:59 PM and 20261231T235959+0100. Pure.
+
+Year, month and day in this order are read as they stand, and so are days beside a month's English name. In all others the order
+of day and month is the column's (`order`), which `signs_of_date` helps to find out. Years have four digits, or two where `century`
+says which hundred years they are of.
+"""
+
+cdef enum DateOrder:
+    ORDER_UNKNOWN = 0
+    ORDER_DAY_FIRST
+    ORDER_MONTH_FIRST
+    ORDER_YEAR_FIRST                # years of two digits in front; those of four are known by their length
+
+cdef enum MomentFault:
+    MOMENT_READ = 0
+    MOMENT_NONE                     # neither a date nor a time
+    MOMENT_UNDECIDED                # the order of day and month is not known
+    MOMENT_SHORT_YEAR               # a year of two digits, and `century` is 0
+    MOMENT_CALENDAR                 # the 31st of February, 25 o'clock
+    MOMENT_FINE                     # parts of a microsecond
+
+cdef struct Moment:
+    int32_t days                    # since 1970, as written
+    int64_t micros                  # of that day
+    bint has_zone
+    int32_t offset_s                # of the zone, east of UTC
+
+# What a date tells about the order in its column. Bits.
+cdef enum:
+    SIGN_DAY_FIRST = 16             # 31/12/2026
+    SIGN_MONTH_FIRST = 32           # 12/31/2026
+    SIGN_ORDER_UNSURE = 64          # 01/02/2026
+    SIGN_DOTS_UNSURE = 128          # 01.02.2026, where the day is first by custom
+    SIGN_SHORT_YEAR = 256           # 31.12.26; 31/12/26 may also be the 26th of December 2031
 
 cdef enum:
     DAYS_BEFORE_1970 = 719468       # since 0000-03-01, where a year begins whose leap day is its last
-    MICROS_PER_SECOND = 1000000
     MICRO_DIGITS = 6
 
 # Eight bytes, the first the lowest: "0000-00-" and "00:00:00", and what read_eight() wants with them.
@@ -336,6 +364,7 @@ cdef inline bint read_micros(const uint8_t* text, size_t size, uint64_t* fractio
 
 
 cdef MomentFault read_moment(const uint8_t* text, size_t size, DateOrder order, int32_t century, Moment* out) noexcept nogil:
+    """`century`: the first of the hundred years that years of two digits are of; 0: not known. No blanks around the text."""
     cdef Place place
     cdef MomentFault fault = MOMENT_READ
     memset(out, 0, sizeof(Moment))
@@ -377,19 +406,19 @@ cdef uint32_t signs_of_date(const uint8_t* text, size_t size) noexcept nogil:
 
 
 # -- for tests ---------------------------------------------------------------------------------------------------------
-_ORDERS = {"": ORDER_UNKNOWN, "dmy": ORDER_DAY_FIRST, "mdy": ORDER_MONTH_FIRST, "ymd": ORDER_YEAR_FIRST}
-_FAULTS = {MOMENT_NONE: "none", MOMENT_UNDECIDED: "undecided", MOMENT_SHORT_YEAR: "short year", MOMENT_CALENDAR: "calendar",
+_MOMENT_ORDERS = {"": ORDER_UNKNOWN, "dmy": ORDER_DAY_FIRST, "mdy": ORDER_MONTH_FIRST, "ymd": ORDER_YEAR_FIRST}
+_MOMENT_FAULTS = {MOMENT_NONE: "none", MOMENT_UNDECIDED: "undecided", MOMENT_SHORT_YEAR: "short year", MOMENT_CALENDAR: "calendar",
            MOMENT_FINE: "fine"}
 
 
 def moment(bytes text not None, str order="", int32_t century=0):
     cdef Moment out
     cdef MomentFault fault = read_moment(<const uint8_t*> PyBytes_AS_STRING(text), <size_t> PyBytes_GET_SIZE(text),
-                                         _ORDERS[order], century, &out)
+                                         _MOMENT_ORDERS[order], century, &out)
     if fault != MOMENT_READ:
-        return _FAULTS[fault]
+        return _MOMENT_FAULTS[fault]
     return out.days, out.micros, out.offset_s if out.has_zone else None
 
 
-def signs(bytes text not None):
+def date_signs(bytes text not None):
     return signs_of_date(<const uint8_t*> PyBytes_AS_STRING(text), <size_t> PyBytes_GET_SIZE(text))

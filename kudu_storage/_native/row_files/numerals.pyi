@@ -6,4 +6,4 @@ def real(text: bytes, mark: str, single: bool = False) -> float | str:
     """The nearest float, or why not; for tests."""
 
 def signs(text: bytes) -> int:
-    """What it tells about the decimal mark, as bits of numerals.pxd; for tests."""
+    """What it tells about the decimal mark, as bits of numerals.pyx; for tests."""

@@ -1,8 +1,4 @@
-"""Unescapes strings, and decodes binary values that are written as text. Declared in strings.pxd. Pure."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int8_t, int32_t, int64_t, uint8_t, uint32_t
-from libc.string cimport memset
+"""Unescapes strings, and decodes binary values that are written as text. Pure."""
 
 cdef int8_t[256] _sixes         # the value of a letter of base64, -1 for others
 cdef int8_t[256] _nibbles       # of a hexadecimal digit
@@ -21,6 +17,9 @@ _fill()
 
 
 cdef int64_t unquoted(const uint8_t* text, size_t size, bint backslash, uint8_t* out) noexcept nogil:
+    """Each gives how many bytes it wrote to `out`, which has room for `size`; -1: the text is not of that form.
+    Quotes that are written twice (CSV), or behind a backslash where `backslash` is set.
+    """
     cdef size_t at = 0, written = 0
     while at < size:
         if at + 1 < size and (text[at + 1] == c'"' or (backslash and text[at + 1] == c'\\')) \
@@ -54,6 +53,7 @@ cdef size_t put_character(uint32_t character, uint8_t* out) noexcept nogil:
 
 
 cdef int64_t unescaped_json(const uint8_t* text, size_t size, uint8_t* out) noexcept nogil:
+    """Escapes of JSON. Half a character (a lone surrogate) is not of that form."""
     cdef size_t at = 0, written = 0
     cdef int32_t character, second
     cdef uint8_t letter
@@ -101,6 +101,7 @@ cdef int64_t unescaped_json(const uint8_t* text, size_t size, uint8_t* out) noex
 
 
 cdef int64_t from_base64(const uint8_t* text, size_t size, uint8_t* out) noexcept nogil:
+    """Base64 with or without the signs that fill it up."""
     cdef size_t at = 0, written = 0
     cdef int32_t a, b, c, d
     if size % 4 == 0 and size and text[size - 1] == c'=':
@@ -126,6 +127,7 @@ cdef int64_t from_base64(const uint8_t* text, size_t size, uint8_t* out) noexcep
 
 
 cdef int64_t from_hex(const uint8_t* text, size_t size, uint8_t* out) noexcept nogil:
+    """Hexadecimal digits, behind 0x or \\x perhaps."""
     cdef size_t at = 0
     cdef int32_t a, b
     if size >= 2 and ((text[0] == c'0' and text[1] | 0x20 == c'x') or (text[0] == c'\\' and text[1] == c'x')):

@@ -1,30 +1,28 @@
-"""The common base of the CSV and JSON readers. Declared in text_rows.pxd."""
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memmove, memset
+"""The common base of the CSV and JSON readers, which turns chunks of text into blocks of typed rows.
 
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_reserve
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, ColumnBlock, block_init_unset, block_new, block_release,
-)
-from kudu_storage._native.encoding.utf8 cimport ascii_run, is_utf8, utf8_step
-from kudu_storage._native.row_files.cells cimport (
-    CELL_MEMORY, CELL_PUT, EMPTY_IS_MISSING, EMPTY_IS_NULL, EMPTY_IS_TEXT, FORM_BASE64, FORM_BYTES, FORM_HEX,
-    PIECE_SKIPPED, PIECE_TWICE, PIECE_USUAL, SIGN_EPOCH_UNSURE, SIGN_MICROS, SIGN_NULL_WORD, SIGN_QUOTED_EMPTY,
-    SIGN_VALUE, CellFault, CellPlan, Words, ZonePiece, drop_cells, plan_type, put_cells, signs_of_field,
-)
-from kudu_storage._native.row_files.fields cimport FIELD_SIZE, Field
-from kudu_storage._native.row_files.moments cimport (
-    ORDER_DAY_FIRST, ORDER_MONTH_FIRST, ORDER_YEAR_FIRST, SIGN_DAY_FIRST, SIGN_DOTS_UNSURE, SIGN_MONTH_FIRST, SIGN_ORDER_UNSURE,
-    SIGN_SHORT_YEAR,
-)
-from kudu_storage._native.row_files.numerals cimport SIGN_COMMA, SIGN_COMMA_UNSURE, SIGN_POINT, SIGN_POINT_UNSURE
+ T1  A row is in the block whole or not at all, and rows are in the order of the text.
+ T2  `window` holds no more than what one row needs and a piece. Behind its bytes lie a line end, which stops every search, and
+     readable ones (WINDOW_PADDING).
+ T3  The next row to be read is always the first of its group: what is wrong with a row is reported when all rows before
+     it are put.
+"""
 
-from kudu_storage._native.row_files.cells import CELL_FAULTS
-from kudu_storage.errors import InternalError
+cdef enum:
+    WINDOW_PADDING = 128
+
+cdef enum RowFault:
+    ROW_FOUND = 0
+    ROW_OPEN_QUOTE                  # a quote that nothing closes
+    ROW_BEHIND_QUOTE                # text between a closing quote and the next separator
+    ROW_MORE_FIELDS                 # than there are names for
+    ROW_FEWER_FIELDS
+    ROW_CUT                         # fewer, and the file ends there without a line end
+    ROW_LONG                        # above the limit
+    ROW_NOT_UTF8
+    ROW_NO_OBJECT                   # JSON: something else than an object
+    ROW_SYNTAX                      # JSON
+    ROW_NEW_KEY                     # JSON: a name that no row before it had
+    ROW_SAME_KEY                    # JSON: two values for one column
 
 cdef enum:
     GROUP_CELLS = 16384             # looked at in one go: their places fit the second-level cache
@@ -50,6 +48,7 @@ _PIECES = {"": PIECE_USUAL, "skipped": PIECE_SKIPPED, "twice": PIECE_TWICE}
 
 
 cdef int64_t line_ends(const uint8_t* text, size_t size) noexcept nogil:
+    """Ends of lines of any kind: LF, or CR without one behind it. A byte behind the text is looked at."""
     cdef size_t at, end = 0
     cdef int64_t count = 0
     cdef uint8_t found
@@ -63,6 +62,27 @@ cdef int64_t line_ends(const uint8_t* text, size_t size) noexcept nogil:
 
 
 cdef class TextRows:
+    cdef readonly object schema     # of the blocks
+    cdef list kept                  # what the plans point into
+    cdef ByteBuffer window
+    cdef size_t next                # the next row's first byte
+    cdef size_t found_end           # behind the rows found
+    cdef int64_t line               # of the window's first byte, from 1
+    cdef bint ended                 # no more text will come
+    cdef bint skipping              # up to the next line end, which may not be here yet
+    cdef int32_t column_count
+    cdef int32_t group_rows         # rows looked at in one go
+    cdef int32_t row_count          # of those, found
+    cdef Field* fields              # of a column row after row, then the next column
+    cdef uint32_t* starts           # of the rows found, and behind the last
+    cdef CellPlan* plans
+    cdef BlockBuffers* block        # being filled; NULL: none
+    cdef int64_t block_rows
+    cdef size_t block_bytes         # of text that its rows took
+    cdef RowFault row_fault         # of the next row
+    cdef CellFault cell_fault
+    cdef int32_t fault_column       # of the file (row_fault) or of the schema (cell_fault)
+    cdef Field fault_field
 
     def __cinit__(self, schema, *args, **named):
         cdef int32_t i
@@ -187,6 +207,9 @@ cdef class TextRows:
 
     # -- rows ------------------------------------------------------------------------------------------------------
     cdef void find_rows(self) noexcept nogil:
+        """Finds up to group_rows whole rows from `next` on: `fields`, `starts`, `row_count`, and `found_end` behind
+        them and what is no row; or row_fault and fault_field, if the first one has it. Neither: it needs more text.
+        """
         pass
 
     cdef void look(self) noexcept nogil:

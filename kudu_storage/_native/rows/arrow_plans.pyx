@@ -1,21 +1,8 @@
-"""Plans the conversion of an Arrow column to a tablet's column, once for each stream.
+"""Plans, once for each stream, whether a column accepts an Arrow type and how it is converted.
 
 The rules are those of schema/cell_rules.py, except that a time or a date cannot be given as text or as a number. A
 dictionary counts as its values. A type that does not fit is planned as SOURCE_NONE.
 """
-from libc.stdint cimport int64_t
-from libc.string cimport memset
-
-from kudu_storage._native.rows.arrow_cells cimport (
-    SOURCE_BIT, SOURCE_BYTES32, SOURCE_BYTES64, SOURCE_CONVERTED, SOURCE_DECIMAL, SOURCE_DOUBLE, SOURCE_FIXED, SOURCE_FLOAT,
-    SOURCE_NONE, SOURCE_NULL, SOURCE_SIGNED, SOURCE_UNSIGNED, SOURCE_UUID, SOURCE_VIEW, Plan,
-)
-from kudu_storage._native.columns.arrow_numbers cimport plan_conversion
-
-from kudu_storage.schema.arrow_types import (
-    BINARIES, PER_SECOND, REALS, SIGNED, TEXTS, UNSIGNED, UTC_NAMES, decimal_of, is_time,
-)
-from kudu_storage.schema.cell_rules import DAYS, MICROS
 
 cdef enum:
     MICROS_PER_SECOND = 1000000
@@ -26,6 +13,7 @@ _LAYOUTS = {"u": SOURCE_BYTES32, "U": SOURCE_BYTES64, "vu": SOURCE_VIEW,
 
 
 cdef int plan_column(Plan* plan, object column, object field, int64_t child) except -1:
+    """`column`: a ColumnSchema; `field`: an ArrowField. Raises InvalidArgument, naming both, for a type that does not fit."""
     memset(plan, 0, sizeof(Plan))
     plan.child = child
     plan.multiply = plan.divide = 1

@@ -10,31 +10,6 @@
      and all files warn.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from cpython.pycapsule cimport PyCapsule_GetPointer
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.columns.arrow_abi cimport ArrowArray, ArrowArrayStream, ArrowSchema
-from kudu_storage._native.rows.arrow_cells cimport (
-    SOURCE_NONE, SOURCE_NULL, Plan, Rows, point_at, put_rows, value_position,
-)
-from kudu_storage._native.columns.arrow_fields cimport field_of
-from kudu_storage._native.columns.arrow_numbers cimport (
-    FAULT_FRACTION, FAULT_INDEX, FAULT_INEXACT, FAULT_MEMORY, FAULT_NAN, FAULT_NONE, FAULT_NULL, FAULT_RANGE, FAULT_TOO_LARGE,
-    FAULT_TOO_LONG, FAULT_UNREADABLE, Fault,
-)
-from kudu_storage._native.rows.arrow_plans cimport plan_column
-from kudu_storage._native.rows.request cimport RowBatch
-
-from kudu_storage.schema.arrow_types import cell_words, decimal_of
-from kudu_storage.schema.cell_rules import NOT_UTF8, warn_of_unreadable
-from kudu_storage.schema.frames import exported, is_nameless_index
-from kudu_storage.schema.plain_values import OUTSIDE_CALENDAR
-from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.errors import InvalidArgument
 
 _FAULTS = {FAULT_RANGE: "is out of range", FAULT_NULL: "is NULL, and the column is not nullable",
            FAULT_TOO_LARGE: "is larger than the maximum cell size", FAULT_TOO_LONG: "has too many characters",

@@ -3,12 +3,6 @@
 Clients of several kinds take turns, and each write carries its whole schema: it is looked up without Python, and mapped once.
 One thread at a time.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
-from libc.string cimport memcmp
-
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.rows.layout cimport Projection, ProjectionInfo
 
 cdef enum:
     CLIENT_SCHEMAS_MAX = 64

@@ -1,6 +1,4 @@
 """A cache of client schemas and their projections. Declared in client_schemas.pxd."""
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
 
 
 cdef class ClientSchemas:

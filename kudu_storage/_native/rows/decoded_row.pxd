@@ -4,11 +4,6 @@ Layout of an operation in RowOperationsPB.rows (common/row_operations.cc):
     u8 type | bitmap of set columns | bitmap of NULL columns (only if the client's schema has a nullable column) |
     cells of the set non-null columns in client order; a binary cell is u64 offset | u64 size into indirect_data
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice
-from kudu_storage._native.rows.layout cimport LayoutInfo, ProjectionInfo
 
 cdef enum:
     ROW_INSERT = 1

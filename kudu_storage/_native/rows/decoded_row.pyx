@@ -1,12 +1,4 @@
 """Decodes the row operations of a write request. The format is in decoded_row.pxd."""
-from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.encoding.cursor cimport cursor_left, read_fixed64, read_slice
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
-from kudu_storage._native.rows.layout cimport ColumnLayout
 
 cdef enum:
     KEY_BYTES_FIRST = 4096              # room for most keys from the start

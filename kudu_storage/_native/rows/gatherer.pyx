@@ -3,9 +3,6 @@
 apply() is called once a row, and a signal handler may run between any two lines of it, which flushes or closes the session.
 Here an operation is taken as a whole, without an instruction of Python in between, or not at all.
 """
-import os
-
-from kudu_storage._native.base.step_lock cimport StepLock
 
 
 cdef class Gatherer:

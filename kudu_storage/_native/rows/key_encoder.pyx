@@ -1,21 +1,4 @@
 """Encodes primary keys from Python values for lookups: a fast version of schema/keys.py. The GIL serialises callers."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.long cimport PyLong_CheckExact
-from libc.stdint cimport int32_t, uint8_t, uint32_t
-
-from kudu_storage._native.columns.block cimport stored_bytes, stored_integer
-from kudu_storage._native.rows.layout cimport RowLayout
-from kudu_storage._native.rows.decoded_row cimport RowScratch, encode_key
-
-from collections.abc import Mapping
-from datetime import date, datetime
-from decimal import Decimal
-
-from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.records import key_by_name
-
-cdef extern from "Python.h":
-    long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
 
 # Keys of these types have no fields, and need no Python code to find that out.
 cdef frozenset NAMELESS = frozenset({int, str, bytes, list, dict, date, datetime, Decimal})

@@ -1,10 +1,4 @@
 """What predicates allow in each key column, as the next key that a skip scan must visit. See key_intervals.pyx."""
-cimport cython
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, uint8_t, uint32_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef enum NextKey:
     NEXT_HERE           # nothing can be skipped

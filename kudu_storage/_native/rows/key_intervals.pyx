@@ -3,12 +3,6 @@
 No column's encoding is a prefix of another value's, except in the last column. So an interval of a column's values is an
 interval of the bytes from that column to the key's end, and these are compared without being decoded.
 """
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp
-
-from kudu_storage._native.base.byte_buffer cimport buffer_append
 
 
 cdef inline bint _is_below(const uint8_t* data, size_t size, const Slice* bound) noexcept nogil:
@@ -48,7 +42,7 @@ cdef NextKey _after_prefix(const uint8_t* key, size_t size, ByteBuffer* target) 
     return NEXT_AT_TARGET
 
 
-cdef Slice _slice_of(bytes bound) except *:
+cdef Slice _slice_of_bound(bytes bound) except *:
     if bound is None:
         return Slice(NULL, 0)
     return Slice(<const uint8_t*> PyBytes_AS_STRING(bound), <size_t> PyBytes_GET_SIZE(bound))
@@ -75,7 +69,7 @@ cdef class KeyIntervals:
             if column.bounds == NULL:
                 raise MemoryError()
             for i in range(len(bounds)):
-                column.bounds[i] = _slice_of(bounds[i])
+                column.bounds[i] = _slice_of_bound(bounds[i])
 
     def __dealloc__(self):
         cdef int32_t i

@@ -6,9 +6,6 @@ A stored row:
     the bytes of the binary cells
 Nothing is aligned: cells are read with memcpy. Both objects are immutable once made.
 """
-from libc.stdint cimport int32_t, uint8_t, uint16_t, uint32_t
-
-from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef struct ColumnLayout:
     int32_t id

@@ -1,8 +1,4 @@
 """Row layouts, and projections of client schemas onto them. Declared in layout.pxd."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdlib cimport calloc, free
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 
 cdef Slice _slice_of(bytes value):

@@ -1,5 +1,4 @@
 """Which operations a reader sees: snapshots of the applied timestamps. See docs/internals/tablet.md, Visibility."""
-from libc.stdint cimport uint64_t
 
 cdef struct SnapshotInfo:
     uint64_t all_before         # every timestamp below is applied, and no other

@@ -2,7 +2,6 @@
 
 S1  A snapshot never changes.
 """
-from kudu_storage.errors import InvalidArgument
 
 TIMESTAMP_END = 0xFFFFFFFFFFFFFFFF
 

@@ -4,11 +4,6 @@ E1  `rows` holds whole operations only, `count` of them; a refused one leaves no
 E2  Once an operation of the log was made of it, no caller adds to it: the applier decodes the same bytes.
 Filled by one thread at a time.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef struct BatchColumn:
     uint32_t width              # bytes of a fixed cell; 0 for binary columns

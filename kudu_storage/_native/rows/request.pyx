@@ -1,22 +1,4 @@
 """Encodes row operations as a RowOperationsPB. Declared in request.pxd."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.list cimport PyList_GET_ITEM
-from cpython.long cimport PyLong_CheckExact
-from libc.string cimport memcpy, memset
-from libc.stdlib cimport calloc, free
-from libc.stdint cimport uint64_t
-
-from kudu_storage._native.columns.block cimport stored_bytes, stored_float, stored_integer
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free, buffer_room
-from kudu_storage._native.encoding.protobuf_writer cimport field_size, put_bytes, put_fixed64, put_varint, varint_size
-from kudu_storage._native.wal.batch cimport Batch, batch_release
-from kudu_storage._native.wal.writer cimport Append, LogWriter
-
-from kudu_storage.common.limits import CLIENT_CELL_BYTES_MAX
-from kudu_storage.schema.cell_rules import PYTHON_TYPES, fitting_value, storable_value
-from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.schema.row_values import UNSET
-from kudu_storage.errors import InternalError, InvalidArgument
 
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1

@@ -7,19 +7,29 @@ tablet and size, the second copies it there once, into memory of the right size.
  T2  Operations keep their order within a tablet.
 One thread at a time for a batch; a router itself never changes.
 """
-from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcpy
 
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
-from kudu_storage._native.columns.kudu_buffer cimport WireBuffer
-from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
-from kudu_storage._native.rows.request cimport RowBatch
+# One level of hashing: `count` columns from `first` on in the router's list of columns.
+cdef struct Dimension:
+    int32_t first
+    int32_t count
+    uint32_t buckets
+    uint32_t seed
 
-from kudu_storage.errors import InternalError, InvalidArgument, LimitExceeded
+# Tablets of one range, by bucket: the last dimension changes fastest.
+cdef struct Range:
+    size_t start                # of its encoded bounds in the router's bytes
+    uint32_t start_bytes
+    uint32_t end_bytes          # 0: open
+    int32_t first_dimension
+    int32_t dimension_count
+    int64_t first_tablet
+
+# Where an operation is, and where it goes.
+cdef struct Place:
+    size_t offset
+    uint32_t size
+    int32_t tablet              # NOWHERE, SKIPPED
+    uint64_t indirect_bytes
 
 cdef enum:
     NOWHERE = -1                # no tablet of the router's has it
@@ -30,6 +40,12 @@ cdef enum:
 
 
 cdef class RoutedRows:
+    """Operations of one tablet, as a WriteRequestPB carries them."""
+    cdef readonly int32_t tablet
+    cdef readonly int64_t count
+    cdef WireBuffer rows
+    cdef WireBuffer indirect
+    cdef WireBuffer positions   # i64 each: of the operation in the batch that it came from
 
     def __len__(self):
         return self.count

@@ -2,25 +2,6 @@
 
 A key is a tuple of raw cells here: predicates carry those, and so do the blocks of a response.
 """
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.ref cimport Py_INCREF
-from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.byte_buffer cimport (
-    ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free,
-)
-from kudu_storage._native.base.tuples cimport new_row_tuple
-from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBlock, ColumnBuffers, value_at
-from kudu_storage._native.encoding.canonical_field cimport next_tag
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of
-from kudu_storage._native.encoding.protobuf_writer cimport field_size
-from kudu_storage._native.rows.request cimport RowBatch
-
-from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.errors import InternalError
 
 # A field's number and wire type, as protobuf combines them.
 cdef enum:
@@ -40,9 +21,6 @@ cdef enum:
     ROWWISE_COUNT = 1 << 3
     ROWWISE_ROWS = 2 << 3
     ROWWISE_INDIRECT = 3 << 3
-
-cdef enum:
-    SLICE_BYTES = 16
 
 
 cdef class WantedKeys:

@@ -2,9 +2,6 @@
 
 Source: tserver/tserver.proto (WriteRequestPB), common/wire_protocol.proto (RowOperationsPB). Unknown fields are skipped.
 """
-from libc.stdint cimport int64_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Slice
 
 # kudu.ExternalConsistencyMode
 cdef enum:

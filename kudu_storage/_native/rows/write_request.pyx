@@ -1,8 +1,4 @@
 """A shallow parser of WriteRequestPB. Declared in write_request.pxd."""
-from libc.stdint cimport int64_t
-from libc.string cimport memset
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
 
 
 cdef bint parse_write_fields(Slice request, WriteRequest* write) noexcept nogil:

@@ -1,10 +1,4 @@
 """Probes a bloom file for whether a key may be in its rowset. See bloom_reader.pyx."""
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.cfile.reader cimport BlockRun, CFileReader
-from kudu_storage._native.scans.sorted_keys cimport SortedKeys
 
 # The filter asked last, kept by a caller that asks for keys in order. Zeros at first; its owner releases `block`.
 cdef struct HeldBloom:

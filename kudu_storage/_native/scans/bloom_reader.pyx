@@ -2,18 +2,6 @@
 
 Corruption is an error, never "not there": a false negative would let a duplicate row in.
 """
-from libc.stdint cimport int64_t, uint32_t
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-
-from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
-from kudu_storage._native.cfile.bloom cimport BloomBits, bloom_may_contain, bloom_open, bloom_sift, city_hash64
-from kudu_storage._native.cfile.index cimport BlockPointer, FlatIndex, flat_at_or_before, flat_key, flat_pointer
-from kudu_storage._native.cfile.reader cimport FAIL_FORMAT
-from kudu_storage._native.encoding.cursor cimport Slice
-from kudu_storage._native.scans.sorted_keys cimport keys_end
-from kudu_storage._native.scans.unpacked_block cimport flat_at_or_before_again, is_cached
-
-from kudu_storage.errors import BadFormat
 
 
 cdef inline int _open_filter(CFileReader reader, int64_t index, Slice body, BloomBits* bloom) except -1 nogil:

@@ -1,4 +1,4 @@
-"""Decides from zone maps, deltas and the key index which zones of a rowset a scan must read. See candidates.pxd.
+"""Decides from zone maps, deltas and the key index which zones of a rowset a scan must read.
 
  C1  A column excludes a zone if none of its base cells there can pass the column's tests.
  C2  It takes that back if a delta which the snapshot applies sets the column to a passing value in that zone. A cell at
@@ -7,30 +7,6 @@
  C4  The key index excludes the blocks of keys that lie between one of its entries and the next key that may match. It
      does so only for several zones at once, because two blocks must be read to learn their rows.
 """
-cimport cython
-from libc.stddef cimport size_t
-from libc.stdint cimport uint32_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memset
-
-from kudu_storage._native.base.arena cimport arena_at
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, load_acquire, load_pointer
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_free
-from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.cfile.index cimport flat_at_or_before, flat_key
-from kudu_storage._native.cfile.reader cimport FAIL_FORMAT, CFileReader
-from kudu_storage._native.cfile.zone_map cimport (
-    ZONE_HAS_NAN, ZONE_HAS_NULL, ZONE_HAS_VALUE, ZONE_HIGH_IS_PREFIX, Zone, ZoneMap, read_zone, zone_map_open,
-)
-from kudu_storage._native.deltas.change_list cimport DELTA_FINE, ChangeCell, Delta, DeltaRun, change_next, change_open
-from kudu_storage._native.deltas.memstore cimport PAGE_ROWS, ChangeNode, DeltaMemStore
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
-from kudu_storage._native.rows.key_intervals cimport NEXT_HERE, NEXT_NOWHERE, KeyIntervals, NextKey
-from kudu_storage._native.rows.layout cimport ColumnLayout, column_of_id
-from kudu_storage._native.rows.mvcc cimport Snapshot, snapshot_applied
-
-from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     COLUMNS_MAX = 63        # that can exclude zones; the predicates of further ones are only evaluated. The last bit is the key's.
@@ -192,6 +168,17 @@ cdef void _add_chain(CandidateRows self, DeltaMemStore store, uint64_t* vetoes, 
 
 @cython.final
 cdef class CandidateRows:
+    """Used by one thread."""
+    cdef RowLayout layout
+    cdef ColumnTests tests
+    cdef uint64_t row_count                 # of the rowset
+    cdef uint64_t first, end                # the rows that it knows about
+    cdef uint64_t zone_rows
+    cdef uint64_t first_zone, end_zone
+    cdef uint64_t* vetoes                   # for each zone from first_zone on, the bits of the columns that exclude it
+    cdef uint64_t* bits                     # for each column of the layout, its bit, or 0 if it excludes nothing
+    cdef int32_t bit_count
+    cdef readonly bint excludes_some
 
     def __cinit__(self, RowLayout layout not None, ColumnTests tests not None, uint64_t row_count, uint64_t first,
                   uint64_t end, uint32_t zone_rows):
@@ -289,6 +276,7 @@ cdef class CandidateRows:
         return start, end
 
     cdef void keep(self, uint64_t first, uint64_t count, uint8_t* picked) noexcept nogil:
+        """Clears picked[i] of the rows first + i that are no candidates. They must be rows that it knows about."""
         cdef uint64_t row = first, end, skipped = 0
         while row < first + count:
             end = min(first + count, (row // self.zone_rows + 1) * self.zone_rows)

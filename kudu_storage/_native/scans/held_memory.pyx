@@ -3,16 +3,6 @@
 A block of a file counts only if nothing else refers to it: otherwise it is the block cache's. No other thread may use
 the objects meanwhile.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t
-
-from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.columns.block cimport BlockBuffers, ColumnBlock
-from kudu_storage._native.deltas.apply cimport DeltaApplier
-from kudu_storage._native.deltas.change_list cimport DeltaRun
-from kudu_storage._native.scans.rowset cimport RowSetReader
 
 cdef extern from "<malloc.h>" nogil:
     size_t malloc_usable_size(void* buffer)

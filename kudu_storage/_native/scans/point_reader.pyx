@@ -6,45 +6,11 @@
      objects here.
  G3  The only Python objects made for a row are its key and what is returned.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.exc cimport PyErr_CheckSignals
-from cpython.long cimport PyLong_CheckExact
-from cpython.ref cimport Py_INCREF
-from cpython.tuple cimport PyTuple_SET_ITEM
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, qsort
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.tuples cimport new_row_tuple
-from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
-from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.cfile.index cimport BlockPointer, compare_bytes, flat_pointer
-from kudu_storage._native.cfile.reader cimport CFileReader
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, block_append_bytes, block_init_column, block_new,
-    value_at,
-)
-from kudu_storage._native.scans.key_ranges cimport KeyRange, ranges_end, ranges_link, ranges_reach
-from kudu_storage._native.memrowset.memrowset cimport MemRowSet
-from kudu_storage._native.rows.mvcc cimport Snapshot, SnapshotInfo
-from kudu_storage._native.rows.row_cells cimport FoundCell
-from kudu_storage._native.scans.row_changes cimport RowDeltas, row_deltas_free
-from kudu_storage._native.rows.layout cimport ColumnLayout, RowLayout
-from kudu_storage._native.memrowset.lookup cimport find_in_memory
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_UNSET
-from kudu_storage._native.scans.point_rows cimport CellOwner, StoredRows, cell_owner_release
-from kudu_storage._native.scans.unpacked_block cimport (
-    block_of_row, is_cached, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
-)
-
-from kudu_storage._native.cfile.reader import thread_has_allowance
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
-    object PyUnicode_DecodeUTF8(const char* data, Py_ssize_t size, const char* errors)
+    object PyType_GenericAlloc(PyTypeObject* type, Py_ssize_t items)
+    void PyObject_GC_UnTrack(object tracked)
 
 cdef enum:
     KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()

@@ -1,4 +1,4 @@
-"""Point reads in one flushed rowset. Declared in point_rows.pxd.
+"""Reads single rows of one flushed rowset by their keys.
 
  P1  What is found is what a scan of the row would show (RowSetReader): the same files under the same checks, and
      docs/internals/tablet.V1 to docs/internals/tablet.V5.
@@ -7,23 +7,11 @@
  P4  A caller that may not wait gets blocks from the block cache. If its thread has an allowance (set_thread_allowance()), it
      also gets those that the kernel has cached.
 """
-from kudu_storage._native.cfile.block_cache cimport cached_block_release
-from kudu_storage._native.cfile.index cimport BlockPointer, flat_pointer
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, ColumnBuffers, block_init_column, block_new, block_release,
-)
-from kudu_storage._native.rows.row_cells cimport FoundCell
-from kudu_storage._native.scans.row_changes cimport DeltaFinder, add_memory_deltas, settle_row
-from kudu_storage._native.rows.layout cimport ColumnLayout
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
-from kudu_storage._native.scans.rowset cimport KEY_WAITS, check_column_file
-from kudu_storage._native.scans.unpacked_block cimport (
-    block_of_row, needs_file, unpacked_cell, unpacked_find, unpacked_of, unpacked_open,
-)
 
-from kudu_storage._native.cfile.reader import thread_has_allowance
-from kudu_storage.errors import BadFormat, CorruptionError
+# What a cell of base data points into, for as long as it is looked at.
+cdef struct CellOwner:
+    CachedBlock* unpacked
+    BlockBuffers* read
 
 
 cdef void cell_owner_release(CellOwner* owner) noexcept nogil:
@@ -34,7 +22,9 @@ cdef void cell_owner_release(CellOwner* owner) noexcept nogil:
 
 
 cdef class StoredRows:
-    """Reads single rows of one flushed rowset.
+    """Reads single rows of one flushed rowset. Threads share it under the GIL, which is released for file reads.
+
+    Without `waits` a method raises BlockingIOError in the place of reading a file.
 
     Args:
         layout: the columns wanted.
@@ -46,6 +36,14 @@ cdef class StoredRows:
     Raises:
         BadFormat: a file that is not one of its column.
     """
+    cdef readonly RowLayout layout
+    cdef readonly int64_t row_count
+    cdef tuple finder_arguments
+    cdef KeyFinder idle                     # a finder that no thread uses just now, or None
+    cdef list files                         # by column of the layout: its CFileReader, or None
+    cdef list deltas                        # a DeltaFinder for each delta file, REDO files oldest first
+    cdef DeltaMemStore memory
+    cdef DeltaMemStore flushing             # the one before `memory`, or None
 
     def __init__(self, RowLayout layout not None, KeyFinder finder not None, files, deltas, DeltaMemStore memory not None,
                  DeltaMemStore flushing=None):
@@ -64,6 +62,7 @@ cdef class StoredRows:
                 file.prepare_rows()
 
     cdef int64_t find(self, const uint8_t* key, size_t size, uint64_t key_hash, bint waits, bint keeps) except -2:
+        """The row of a key, dead or live, or KEY_ABSENT. If it `keeps` its blocks for the next key, call release() soon."""
         cdef KeyFinder finder = self.idle
         cdef int64_t row
         self.idle = None
@@ -104,6 +103,9 @@ cdef class StoredRows:
 
     cdef bint settle(self, uint64_t row, const SnapshotInfo* snapshot, RowDeltas* found, FoundCell* cells,
                      bint waits) except -1:
+        """Whether the row is live at the snapshot; cells that deltas change are filled, and point into `found`,
+        others are unset.
+        """
         cdef bint live = True
         cdef DeltaFinder file
         for file in self.deltas:
@@ -119,6 +121,9 @@ cdef class StoredRows:
         return live
 
     cdef bint unpacked_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner) except -1:
+        """The cell as it is in the base data, or False if its block is not unpacked. `owner` is to be released once
+        the cell was looked at.
+        """
         cdef CFileReader file = self.files[column]
         cdef uint64_t offset
         if file is None:
@@ -133,6 +138,7 @@ cdef class StoredRows:
         return True
 
     cdef int prefetch_cell(self, int32_t column, uint64_t row) except -1:
+        """Has the kernel read the block of a cell, unless the cache has it."""
         cdef CFileReader file = self.files[column]
         cdef BlockPointer pointer
         if file is not None:
@@ -155,7 +161,10 @@ cdef class StoredRows:
         return 0
 
     cdef int read_cell(self, int32_t column, uint64_t row, FoundCell* cell, CellOwner* owner, bint waits) except -1:
-        """Through a cursor: from a block that is not unpacked, or will be by this."""
+        """The same for any cell.
+
+        Through a cursor: from a block that is not unpacked, or will be by this.
+        """
         if not waits and not thread_has_allowance():
             raise BlockingIOError()
         cdef CFileReader file = self.files[column]

@@ -1,36 +1,17 @@
-"""The single-row form of DeltaApplier. docs/internals/tablet.V1 to docs/internals/tablet.V5 hold here too.
+"""Finds the deltas of one flushed row in its rowset's files and stores in memory.
+
+It is the single-row form of DeltaApplier. docs/internals/tablet.V1 to docs/internals/tablet.V5 hold here too.
 
  D1  A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
      kept in the block cache, with their bytes, in file order.
  D2  A file is passed over only where its footer's statistics say that none of its deltas could matter.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t, UINT64_MAX
-from libc.string cimport memcpy, memset
 
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.deltas.change_list cimport check_cell
-from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_new, cached_block_release
-from kudu_storage._native.cfile.index cimport flat_pointer
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.base.byte_buffer cimport buffer_append, buffer_free
-from kudu_storage._native.deltas.change_list cimport (
-    CHANGE_REINSERT, CHANGE_UPDATE, DELTA_BAD_CELL, DELTA_FINE, ChangeCell, Delta, DeltaFault, DeltaRun, DeltaStats,
-    change_next, change_open, raise_delta_fault,
-)
-from kudu_storage._native.deltas.apply cimport Entry, order_entries
-from kudu_storage._native.deltas.memstore cimport collect_needed
-from kudu_storage._native.rows.mvcc cimport snapshot_applied
-from kudu_storage._native.rows.layout cimport column_of_id
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
-from kudu_storage._native.scans.unpacked_block cimport unpacked_offset
-
-from array import array
-
-from kudu_storage._native.cfile.reader import thread_has_allowance
-from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
-from kudu_storage.errors import InternalError
+# Those that matter to a snapshot, being gathered. Zeros at first; row_deltas_free() at last.
+cdef struct RowDeltas:
+    ByteBuffer entries          # Entry each, in the order of stores and files
+    ByteBuffer memory           # Delta each: of stores in memory
+    ByteBuffer blocks           # CachedBlock* each: whose bytes the entries point into
 
 cdef Py_ssize_t _leaves_max = DELTA_BLOCKS_HELD_MAX
 
@@ -55,6 +36,7 @@ cdef void _add(RowDeltas* found, const Delta* delta, bint redo, const SnapshotIn
 
 cdef int add_memory_deltas(RowDeltas* found, DeltaMemStore before, DeltaMemStore memory, uint64_t row,
                            const SnapshotInfo* snapshot) except -1:
+    """The changes of a rowset's store in memory that are applied. `before`: the store that is being flushed, or None."""
     cdef const Delta* deltas
     cdef size_t i
     cdef uint64_t at = snapshot.all_before
@@ -89,6 +71,9 @@ cdef DeltaFault _apply(const Delta* delta, const LayoutInfo* layout, FoundCell* 
 
 
 cdef int settle_row(RowDeltas* found, const LayoutInfo* layout, FoundCell* cells, bint* live) except -1:
+    """Leads the row from its base cells to the snapshot: fills cells that change, leaves others as they are. `live`:
+    is the row?
+    """
     cdef Entry* entries = <Entry*> found.entries.data
     cdef size_t i, count = found.entries.size // sizeof(Entry)
     cdef DeltaFault fault
@@ -144,11 +129,17 @@ cdef CachedBlock* _keep(CFileReader reader, uint64_t offset, DeltaRun run) excep
 
 
 cdef class DeltaFinder:
-    """Finds the deltas of single rows in one delta file.
+    """Finds the deltas of single rows in one delta file. Threads share it under the GIL.
 
     Args:
         file: the DeltaFile.
     """
+    cdef object file                    # kudu_storage.tablet.stores.delta_files.DeltaFile
+    cdef CFileReader reader
+    cdef bint undo
+    cdef bint has_stats
+    cdef uint64_t lowest, highest       # timestamps, if the footer tells
+    cdef bytes leaf_rows                # u32 each: the row of the first delta in each block; None: not asked for yet
 
     def __init__(self, file):
         cdef DeltaStats stats = file.stats

@@ -1,15 +1,4 @@
 """Reading one flushed rowset: finding a key's row, and batches of rows as they are at a snapshot. See rowset.pyx."""
-from cpython.object cimport PyObject
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.cfile.block_cache cimport CachedBlock
-from kudu_storage._native.scans.bloom_reader cimport BloomReader, HeldBloom
-from kudu_storage._native.cfile.cursor cimport ColumnCursor
-from kudu_storage._native.cfile.reader cimport CFileReader
-from kudu_storage._native.columns.block cimport BlockBuffers
-from kudu_storage._native.deltas.apply cimport DeltaApplier
-from kudu_storage._native.scans.sorted_keys cimport SortedKeys
 
 cdef enum:
     KEY_ABSENT = -1
@@ -46,8 +35,6 @@ cdef class KeyFinder:
     # The first row whose key is not below `key`; the row count where there is none.
     cdef int64_t find_bound(self, const uint8_t* key, size_t size) except -1 nogil
 
-# Raises BadFormat where it is not one of such a column with so many rows.
-cdef int check_column_file(CFileReader file, object column, int64_t row_count) except -1
 
 cdef class RowSetReader:
     """Rows of one rowset, batch by batch. One thread."""

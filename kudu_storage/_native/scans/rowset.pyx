@@ -10,44 +10,11 @@ never per row. Invariants:
      is not asked right after a key was found: the next one is likely here as well.
  S5  Finders are kept for each rowset, so between uses they hold no block: only the block cache has a limit.
 """
-from cpython.object cimport PyObject
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.base.bits cimport bit_is_set
-from kudu_storage._native.cfile.block cimport column_reserve, decoder_mean_bytes
-from kudu_storage._native.cfile.block_cache cimport CachedBlock, cached_block_release
-from kudu_storage._native.cfile.bloom cimport city_hash64
-from kudu_storage._native.scans.bloom_reader cimport BLOOM_MAYBE, BLOOM_NO
-from kudu_storage._native.cfile.index cimport BlockPointer, compare_bytes, flat_pointer
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBlock, ColumnBuffers, PhysicalKind, block_append_bytes,
-    block_init_column, block_init_unset, block_new, block_release,
-)
-from kudu_storage._native.columns.predicates cimport ColumnTests
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer
-from kudu_storage._native.deltas.apply cimport CellUpdate
-from kudu_storage._native.deltas.memstore cimport DeltaMemStore
-from kudu_storage._native.rows.layout cimport ColumnLayout
-from kudu_storage._native.scans.candidates cimport CandidateRows
-from kudu_storage._native.scans.selection cimport ColumnSelector, next_run, runs_are_few
-from kudu_storage._native.scans.unpacked_block cimport (
-    flat_at_or_before_again, is_cached, needs_file, unpacked_find, unpacked_guess, unpacked_of, unpacked_open,
-    unpacked_row_of_key,
-)
-
-from kudu_storage._native.deltas.change_list import CELL_SCHEMA
-from kudu_storage.schema.schema import with_deleted_column
-from kudu_storage.schema.schema import Schema
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     ROWS_PER_UPDATE = 16            # with updates further apart, reading the runs between them beats patching a copy
     EXPECTED_BYTES_MAX = 16 << 20
     PREFETCH_GAP_BYTES = 64 << 10   # to read a gap of this size costs less than one more request to the disk
-    BYTE_SUM_ROWS = 240             # a multiple of 16 whose sum fits in a byte
 
 
 # -- keys --------------------------------------------------------------------------------------------------------------
@@ -278,16 +245,13 @@ cdef int64_t _count_of(const uint8_t* flags, int64_t count) noexcept nogil:
 
 
 cdef int check_column_file(CFileReader file, object column, int64_t row_count) except -1:
+    """Raises BadFormat where it is not one of such a column with so many rows."""
     if file.type is not column.type or bool(file.shape.nullable) != column.nullable:
         raise BadFormat(f"a file of {file.type.name}{' NULLABLE' if file.shape.nullable else ''} for column "
                         f"{column.name!r}", path=file.name)
     if <int64_t> file.row_count != row_count:
         raise BadFormat(f"the column file has {file.row_count} rows, but its rowset has {row_count}", path=file.name)
     return 0
-
-
-cdef int _no_memory() except -1 with gil:
-    raise MemoryError()
 
 
 cdef class RowSetReader:

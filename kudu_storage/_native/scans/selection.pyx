@@ -1,4 +1,4 @@
-"""Evaluates predicates on a column file. Declared in selection.pxd. It knows neither rowsets nor snapshots.
+"""Evaluates one column's predicates on a column file. It knows neither rowsets nor snapshots.
 
  P1  A block of which no row is left is not opened.
  P2  A dictionary entry is evaluated once for each file; codewords are then looked up, and not even read where all entries
@@ -6,20 +6,6 @@
  P3  A cell that a delta changes is evaluated by its new value alone.
  P4  Comparisons of integers are evaluated on the bit rows of a bitshuffle block without NULLs, which is then not decoded.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, uint32_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memchr, memset
-
-from kudu_storage._native.base.byte_buffer cimport buffer_free, buffer_reserve
-from kudu_storage._native.cfile.bitshuffle cimport shuffled_keep_range
-from kudu_storage._native.cfile.block cimport DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_PREFIX, BlockDecoder, Dictionary
-from kudu_storage._native.columns.block cimport (
-    KIND_BINARY, KIND_FIXED, BlockBuffers, ColumnBuffers, block_init_unset, block_new, block_release,
-)
-from kudu_storage._native.columns.predicates cimport CELL_INTEGER, TEST_IN, TEST_NOT_NULL, Test
-
-from kudu_storage.errors import InvalidArgument
 
 cdef enum:
     ROWS_A_RUN = 24             # what starting a run costs, in rows read
@@ -28,6 +14,7 @@ cdef enum:
 
 # -- runs of picked rows -----------------------------------------------------------------------------------------------
 cdef bint next_run(const uint8_t* picked, int64_t count, int64_t at, int64_t* first, int64_t* end) noexcept nogil:
+    """The picked rows' numbers in half-open runs: the next one at or after `at`; False at the end."""
     cdef const uint8_t* found = NULL
     if at < count:
         found = <const uint8_t*> memchr(picked + at, 1, <size_t> (count - at))
@@ -40,7 +27,10 @@ cdef bint next_run(const uint8_t* picked, int64_t count, int64_t at, int64_t* fi
 
 
 cdef bint runs_are_few(const uint8_t* picked, int64_t count) noexcept nogil:
-    """Counts without branches, since the ends of runs cannot be predicted, and in bytes, which vectorize best."""
+    """Whether the picked ones of `count` rows are so few, or lie so close, that reading them by runs beats reading all.
+
+    Counts without branches, since the ends of runs cannot be predicted, and in bytes, which vectorize best.
+    """
     cdef int64_t at = 1, end, i, cost
     cdef uint8_t rows, runs
     if count == 0:
@@ -103,6 +93,18 @@ cdef bint _judged_shuffled(ColumnSelector self, uint64_t first, uint64_t count, 
 
 # -- the object --------------------------------------------------------------------------------------------------------
 cdef class ColumnSelector:
+    """Selects the rows that satisfy one column's predicates. Used by one thread; see RowSetReader."""
+    cdef readonly int32_t column            # of the layout
+    cdef RowLayout layout
+    cdef ColumnTests tests
+    cdef ColumnCursor cursor                # None: the rowset lacks the column
+    cdef const ColumnLayout* info
+    cdef uint8_t* words                     # the verdict on each dictionary entry; NULL: not yet needed
+    cdef bint some_word, every_word, null_passes
+    cdef ByteBuffer codes
+    cdef ByteBuffer bits
+    cdef ByteBuffer verdicts
+    cdef readonly int64_t decoded_rows      # cells that were decoded for it, not counting codewords
 
     def __init__(self, RowLayout layout not None, ColumnTests tests not None, int32_t column, ColumnCursor cursor):
         if self.layout is not None or not 0 <= column < layout.info.column_count:
@@ -122,6 +124,7 @@ cdef class ColumnSelector:
 
     cdef int select(self, uint64_t first, uint64_t count, const CellUpdate* updates, int64_t update_count,
                     uint8_t* picked) except -1 nogil:
+        """Clears picked[i] of the rows first + i of the rowset whose cells, patched by `updates`, do not pass."""
         cdef int64_t i
         if buffer_reserve(&self.verdicts, <size_t> update_count + 1):
             _no_memory()

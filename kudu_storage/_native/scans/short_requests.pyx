@@ -8,24 +8,6 @@ N1  A request is served only if the general path would serve it in the event loo
 N2  No error is worded here. A request that is unusual in any way is left to the general path, which parses it again.
 One thread at a time.
 """
-cimport cython
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.unicode cimport PyUnicode_DecodeUTF8
-from libc.stdint cimport INT64_MAX, UINT32_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memset
-
-from kudu_storage._native.base.byte_buffer cimport (
-    ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free,
-)
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-from kudu_storage._native.encoding.canonical_field cimport next_tag
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of
-from kudu_storage._native.rows.layout cimport LayoutInfo, RowLayout
-
-cdef object thread_reads
-from kudu_storage._native.cfile.reader import thread_reads
-from kudu_storage.schema.keys import prefix_end
 
 cdef enum:
     PREDICATES_MAX = 16
@@ -64,7 +46,7 @@ cdef struct Comparison:
     Slice first
     Slice second
 
-cdef struct Asked:
+cdef struct ShortRequest:
     Slice tablet_id
     Slice start_key
     Slice stop_key
@@ -75,7 +57,7 @@ cdef struct Asked:
 
 
 # -- requests: each function returns False for anything unusual (N2) ---------------------------------------------------
-cdef bint _parse_request(Cursor cursor, Asked* asked, ByteBuffer* settings) noexcept:
+cdef bint _parse_request(Cursor cursor, ShortRequest* asked, ByteBuffer* settings) noexcept:
     cdef Field field
     cdef uint32_t tag
     cdef bint has_scan = False
@@ -94,7 +76,7 @@ cdef bint _parse_request(Cursor cursor, Asked* asked, ByteBuffer* settings) noex
     return asked.tablet_id.data != NULL and asked.tablet_id.size <= TABLET_ID_BYTES_MAX and not settings.failed
 
 
-cdef bint _parse_scan(Cursor cursor, Asked* asked, ByteBuffer* settings) noexcept:
+cdef bint _parse_scan(Cursor cursor, ShortRequest* asked, ByteBuffer* settings) noexcept:
     cdef Field field
     cdef const uint8_t* start
     cdef uint32_t tag
@@ -222,7 +204,7 @@ cdef class ShortPlan:
         self.is_columnar, self.reads_resident = is_columnar, reads_resident
         self.key_names = tuple([column.name.encode() for column in layout.schema.key_columns])
 
-    cdef const Comparison* comparison_of(self, const Asked* asked, int32_t column) noexcept:
+    cdef const Comparison* comparison_of(self, const ShortRequest* asked, int32_t column) noexcept:
         cdef bytes name = <bytes> self.key_names[column]
         cdef const Comparison* one
         cdef int32_t i
@@ -233,7 +215,7 @@ cdef class ShortPlan:
                 return one
         return NULL
 
-    cdef object selection(self, const Asked* asked, ByteBuffer* key):
+    cdef object selection(self, const ShortRequest* asked, ByteBuffer* key):
         """Return a list of one encoded key, a short range, or None if the scan selects anything else."""
         cdef const LayoutInfo* layout = &self.layout.info
         cdef const Comparison* one = NULL
@@ -317,7 +299,7 @@ cdef class ShortScans:
 
     cdef object scan(self, call, Cursor request):
         cdef double began_s = loop_time(self.time)
-        cdef Asked asked
+        cdef ShortRequest asked
         self.clear()
         if cursor_left(&request) > REQUEST_BYTES_MAX or not _parse_request(request, &asked, &self.outer):
             return None

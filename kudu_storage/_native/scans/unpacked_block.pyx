@@ -1,20 +1,51 @@
-"""Decodes data blocks for random access. Declared in unpacked_block.pxd.
+"""Data blocks of column files, decoded for random access by point reads and key lookups.
+
+An unpacked block is a CachedBlock of its own beside the one it was made from, so the block cache bounds it:
+    UnpackedBlock | values, codewords or offsets | byte strings | validity        pointers lead into the same allocation
+A block is unpacked when it is asked for while its body is in the cache, so at the second visit: a caller that reads more than
+the cache holds does not pay for rows that it never asks for.
+Prefix-encoded blocks, and those too large, are not unpacked: a ColumnCursor finds single rows in them.
 
 Knows one block at a time; nothing of rowsets. Invariants:
  U1  What is unpacked is what a ColumnCursor reads from the same block: it is read by one.
  U2  Its size is known, and compared with a limit, before it is allocated.
  U3  Once in the cache it never changes; any thread with a reference may read it.
 """
-from libc.string cimport memcpy, memset
 
-from kudu_storage._native.cfile.block_cache cimport cached_block_new, cached_block_release, cached_block_retain
-from kudu_storage._native.cfile.block cimport (
-    BLOCK_PADDING_BYTES, DICT_CODES, ENCODING_PREFIX, BlockDecoder, decoder_read, decoder_read_codes, has_codewords,
-)
-from kudu_storage._native.cfile.index cimport compare_bytes
-from kudu_storage._native.cfile.reader cimport dictionary_offset
-from kudu_storage._native.columns.block cimport KIND_BINARY, KIND_FIXED, ColumnBuffers
-from kudu_storage._native.rows.decoded_row cimport CELL_NULL, CELL_SET
+cdef struct UnpackedBlock:
+    uint64_t first_row
+    uint64_t row_count
+    uint32_t width              # bytes of a fixed value; 0: byte strings
+    const Dictionary* dictionary    # unless NULL, `values` has a u32 codeword for each byte string
+    const uint8_t* validity     # bit i: row i is present; NULL: all are
+    const uint8_t* values       # fixed values; a null is anything
+    const int32_t* offsets      # row_count + 1, of `data`
+    const uint8_t* data
+
+
+cdef inline uint64_t unpacked_offset(uint64_t offset) noexcept nogil:
+    """Where the cache has what was made of the block at `offset`; offsets in files are far below."""
+    return offset | <uint64_t> 1 << 63
+
+
+cdef inline const UnpackedBlock* unpacked_of(const CachedBlock* block) noexcept nogil:
+    return <const UnpackedBlock*> block.data
+
+
+cdef inline int64_t flat_at_or_before_again(const FlatIndex* flat, const uint8_t* key, size_t size,
+                                            int64_t last) noexcept nogil:
+    """As flat_at_or_before(), for a caller that asks for keys in order; `last`: what it said before, or -1."""
+    cdef const uint8_t* other
+    cdef size_t other_size
+    if last >= 0:
+        other = flat_key(flat, <uint32_t> last, &other_size)
+        if compare_bytes(other, other_size, key, size) <= 0:
+            if last + 1 == flat.count:
+                return last
+            other = flat_key(flat, <uint32_t> last + 1, &other_size)
+            if compare_bytes(other, other_size, key, size) > 0:
+                return last
+    return flat_at_or_before(flat, key, size)
 
 cdef enum:
     UNPACKED_BYTES_MAX = 16 << 20
@@ -22,6 +53,9 @@ cdef enum:
 
 
 cdef bint is_cached(CFileReader reader, uint64_t offset) noexcept nogil:
+    """Whether the cache has the body of the block at `offset`, and the dictionary if that needs one: to read it will
+    not block, as far as one can know.
+    """
     cdef CachedBlock* body = NULL if reader.cache is None else reader.cache.find(reader.file_id, offset)
     cdef bint is_coded = body != NULL and has_codewords(&reader.shape, body.data, body.size)
     cached_block_release(body)
@@ -32,17 +66,22 @@ cdef bint is_cached(CFileReader reader, uint64_t offset) noexcept nogil:
 
 
 cdef bint needs_file(CFileReader reader, uint64_t offset) noexcept nogil:
+    """Whether the cache has the block at `offset` in neither form. This does not count as a use."""
     return reader.cache is None or not (reader.cache.holds(reader.file_id, unpacked_offset(offset))
                                         or reader.cache.holds(reader.file_id, offset))
 
 
 cdef CachedBlock* unpacked_find(CFileReader reader, uint64_t offset) noexcept nogil:
+    """From the cache alone, with a reference for the caller; NULL: not there."""
     if reader.cache is None or reader.shape.encoding == ENCODING_PREFIX:
         return NULL
     return reader.cache.find(reader.file_id, unpacked_offset(offset))
 
 
 cdef CachedBlock* unpacked_open(ColumnCursor cursor, BlockPointer pointer, int64_t index) except? NULL nogil:
+    """The block at `pointer`, number `index` of the positional index (-1: unknown), unpacked now where that is worth
+    it: with a reference for the caller, or NULL: the cursor stands on the block and reads it. May block on disk.
+    """
     cdef CachedBlock* unpacked = NULL
     cdef bint visited = (cursor.block != NULL and cursor.pointer.offset == pointer.offset) \
         or is_cached(cursor.reader, pointer.offset)
@@ -124,6 +163,7 @@ cdef int _fill(ColumnCursor cursor, UnpackedBlock* out, size_t values, size_t st
 
 # -- rows --------------------------------------------------------------------------------------------------------------
 cdef int64_t block_of_row(CFileReader reader, uint64_t row) noexcept nogil:
+    """The data block of a row, which the reader has."""
     cdef const uint32_t* first_rows = <const uint32_t*> reader.first_rows.data
     cdef int64_t low = 0, high = reader.positions.count, middle
     while low < high:                   # blocks below `low` start at or before the row
@@ -135,7 +175,7 @@ cdef int64_t block_of_row(CFileReader reader, uint64_t row) noexcept nogil:
     return low - 1
 
 
-cdef inline const uint8_t* _bytes_of(const UnpackedBlock* block, uint64_t row, size_t* size) noexcept nogil:
+cdef inline const uint8_t* _cell_bytes(const UnpackedBlock* block, uint64_t row, size_t* size) noexcept nogil:
     cdef const Dictionary* dictionary = block.dictionary
     cdef uint32_t code
     if dictionary != NULL:
@@ -147,6 +187,7 @@ cdef inline const uint8_t* _bytes_of(const UnpackedBlock* block, uint64_t row, s
 
 
 cdef void unpacked_cell(const UnpackedBlock* block, uint64_t row, FoundCell* cell) noexcept nogil:
+    """Row `row` of the block, which has it."""
     cdef size_t size
     if block.validity != NULL and not (block.validity[row >> 3] >> (row & 7)) & 1:
         cell.data, cell.size, cell.state = NULL, 0, CELL_NULL
@@ -155,7 +196,7 @@ cdef void unpacked_cell(const UnpackedBlock* block, uint64_t row, FoundCell* cel
     if block.width:
         cell.data, cell.size = block.values + row * block.width, block.width
         return
-    cell.data = _bytes_of(block, row, &size)
+    cell.data = _cell_bytes(block, row, &size)
     cell.size = <uint32_t> size
 
 
@@ -203,7 +244,7 @@ cdef inline int _order(const UnpackedBlock* block, uint64_t row, const Wanted* w
     cdef int64_t number
     cdef const uint8_t* data
     if block.width == 0:
-        data = _bytes_of(block, row, &size)
+        data = _cell_bytes(block, row, &size)
         return compare_bytes(data, size, wanted.key, wanted.size)
     if block.width > 8:
         return _compare_wide(block.values + row * block.width, wanted.key)
@@ -212,6 +253,7 @@ cdef inline int _order(const UnpackedBlock* block, uint64_t row, const Wanted* w
 
 
 cdef uint64_t unpacked_guess(const UnpackedBlock* block, const uint8_t* key, size_t size) noexcept nogil:
+    """Where the key should be if keys lay evenly."""
     cdef int64_t first, last, wanted
     if block.width == 0 or block.width > 8 or size != block.width or block.row_count < 2:
         return block.row_count // 2
@@ -239,7 +281,11 @@ cdef inline int _look(const UnpackedBlock* block, const Wanted* wanted, uint64_t
 
 
 cdef int64_t unpacked_row_of_key(const UnpackedBlock* block, const uint8_t* key, size_t size, uint64_t* near) noexcept nogil:
-    """From `near` in growing steps until the key is passed, then by halves."""
+    """The row of the block that has the encoded key, or -1. `near`: where it is looked for first; becomes where the
+    key is, or would be. Keys that are asked for in order are found in few steps.
+
+    From `near` in growing steps until the key is passed, then by halves.
+    """
     cdef uint64_t low = 0, high = block.row_count, step = 1
     cdef Wanted wanted
     cdef int order, direction

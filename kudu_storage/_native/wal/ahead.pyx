@@ -1,22 +1,11 @@
-"""Preallocation of a log's next segment. Declared in ahead.pxd.
+"""Preallocates a log's next segment under a temporary name, and discards it when the log is idle.
+
+    AHEAD_NONE -ahead_want-> AHEAD_WANTED -ahead_make-> AHEAD_BUSY -> AHEAD_READY -ahead_take-> AHEAD_NONE
+                             ahead_drop: from any of these to AHEAD_NONE
+The thread that sets AHEAD_BUSY works without the mutex, and is the only one to touch the file. Failures are no failures of the log.
 
 It is synced with its header before it counts as made, so a roll only gives it its name.
 """
-from libc.errno cimport ENAMETOOLONG, ESTALE
-from libc.stdio cimport snprintf
-
-from kudu_storage._native.base.atomics cimport kudu_add
-from kudu_storage._native.base.posix cimport (
-    monotonic_us, pthread_cond_broadcast, pthread_mutex_lock, pthread_mutex_unlock,
-)
-from kudu_storage._native.base.thread_pool cimport pool_is_wanted, pool_run_aside, pool_run_at
-from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, PATH_BYTES, SMALL_GROUPS_MIN, header_bytes, is_no_space, is_own_directory, make_file, of_sync,
-    segment_name, write_zeros,
-)
-from kudu_storage._native.wal.state cimport (
-    AHEAD_BUSY, AHEAD_NONE, AHEAD_READY, AHEAD_WANTED, DURABILITY_FSYNC, DURABILITY_OS, core_retain,
-)
 
 cdef enum:
     AHEAD_SHARE = 4                     # the next segment is made when a quarter of this one is full
@@ -28,6 +17,10 @@ cdef enum:
 
 # -- when --------------------------------------------------------------------------------------------------------------
 cdef void ahead_want(LogCore* core) noexcept nogil:
+    """The group-commit leader calls it after each group, with the mutex held: have the next segment made if the log
+    is busy. It is busy if it has rolled before and its segment is allocated whole and a quarter full. Not for
+    segments that are no larger than what an idle log may hold.
+    """
     if core.ahead.state == AHEAD_WANTED and core.offset >= core.ahead.resume_offset:
         _list(core)
     if core.ahead.state != AHEAD_NONE or core.rolls == 0 or core.segment_bytes <= FIRST_ALLOCATION \
@@ -47,6 +40,9 @@ cdef inline bint _gains_by_zeros(const LogCore* core) noexcept nogil:
 
 
 cdef void ahead_make(LogCore* core, bint gives_way) noexcept nogil:
+    """Make it in this thread, if it is wanted. `gives_way`: go on later when another log wants this thread, and
+    after a burst of zeros. Call with the mutex held; it is free while the disk is at work.
+    """
     cdef int status = 0
     cdef bint writes_zeros, has_ended_burst = False
     # In the active segment's last quarter, it matters more that the next one is ready in time than that it has zeros.
@@ -91,6 +87,9 @@ cdef void _note_none(LogCore* core) noexcept nogil:
 
 
 cdef void ahead_drop(LogCore* core) noexcept nogil:
+    """It is not wanted any more. A thread that is at work with it removes it. Call with the mutex held; it may be
+    free meanwhile.
+    """
     if core.ahead.state == AHEAD_BUSY:
         core.ahead.unwanted = True
     elif core.ahead.fd >= 0:
@@ -101,6 +100,7 @@ cdef void ahead_drop(LogCore* core) noexcept nogil:
 
 
 cdef int ahead_take(LogCore* core, int64_t sequence, int64_t* allocated, int64_t* zeroed) noexcept nogil:
+    """For a roll: the descriptor of the segment, which has its name now. -1: there is none, or it could not get its name."""
     cdef int fd = -1
     pthread_mutex_lock(&core.mutex)
     if core.ahead.state == AHEAD_READY and core.ahead.sequence == sequence and not core.ahead.unwanted:
@@ -120,6 +120,7 @@ cdef int ahead_take(LogCore* core, int64_t sequence, int64_t* allocated, int64_t
 
 
 cdef bint ahead_prepare(LogCore* core) noexcept nogil:
+    """Make it now, in this thread, busy or not. Whether there is one that a roll may take."""
     cdef bint ready
     pthread_mutex_lock(&core.mutex)
     if core.ahead.state == AHEAD_NONE and not core.closing and core.poison_errno == 0:
@@ -146,6 +147,9 @@ cdef void _list(LogCore* core) noexcept nogil:
 
 
 cdef void watch_idle(LogCore* core) noexcept nogil:
+    """Look in a while whether the log was idle since now, and then give up what it holds ahead of need. Call with
+    the mutex held.
+    """
     if not core.idle_job.listed:
         core.idle_job.listed = True
         core.idle_groups = core.groups

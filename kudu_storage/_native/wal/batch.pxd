@@ -7,11 +7,6 @@ published and never changes. References are counted atomically; the last one fre
 Memory of batches that went is kept for the next ones of about the same size: fresh memory costs a page fault each 4 KiB,
 which is as much as writing them. All logs share what is kept, a few MiB at most (batch.pyx).
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
-from libc.stdlib cimport free
-
-from kudu_storage._native.base.atomics cimport kudu_add
 
 cdef enum:
     ENTRY_HEADER_BYTES = 16

@@ -4,12 +4,6 @@ M1  What is kept is at most KEPT_BYTES_MAX, over all logs of the process; `kept_
 M2  A block is kept in the class of its size; it is given to batches that need no more than that, and little less.
 M3  The mutex is taken after any other and held for some instructions only. A fork's child starts with nothing kept.
 """
-from libc.stdlib cimport malloc
-from libc.string cimport memset
-
-from kudu_storage._native.base.posix cimport (
-    pthread_atfork, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_t, pthread_mutex_unlock,
-)
 
 cdef enum:
     KEPT_BYTES_MAX = 8 << 20

@@ -1,16 +1,4 @@
 """The log cache. Declared in cache.pxd. LogCache is the public class, which holds individual messages."""
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_CheckExact, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
-from cpython.ref cimport PyObject
-from libc.stdint cimport uint8_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
-
-from kudu_storage._native.wal.batch cimport batch_memory, batch_new, batch_release, batch_retain
-from kudu_storage._native.base.payload cimport payload_bytes, payload_list
-from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
-
-from kudu_storage.errors import Collected, InvalidArgument, NotYetWritten
 
 cdef extern from "Python.h":
     ctypedef struct PyListObject:
@@ -78,6 +66,7 @@ cdef int _grow(BatchCache* cache) noexcept nogil:
 
 
 cdef int cache_put(BatchCache* cache, Batch* batch) noexcept nogil:
+    """Takes a reference. Batches above it are dropped first (they were replaced). 0, or -1: out of memory (nothing is kept)."""
     if cache.count and _last(_at(cache, cache.count - 1)) >= batch.first_index:
         cache_truncate(cache, batch.first_index - 1)
     if cache.slots == NULL or cache.count > cache.mask:
@@ -91,12 +80,14 @@ cdef int cache_put(BatchCache* cache, Batch* batch) noexcept nogil:
 
 
 cdef void cache_trim(BatchCache* cache, int64_t evictable) noexcept nogil:
+    """Evicts, oldest first, batches whose operations are all <= `evictable`, until `bytes` is at most bytes_limit."""
     while cache.bytes > cache.bytes_limit and cache.count and _last(_at(cache, 0)) <= evictable:
         _drop_first(cache)
         cache.evicted += 1
 
 
 cdef void cache_evict_to(BatchCache* cache, int64_t index) noexcept nogil:
+    """Evicts batches whose operations are all <= index."""
     while cache.count and _last(_at(cache, 0)) <= index:
         _drop_first(cache)
         cache.evicted += 1
@@ -110,16 +101,19 @@ cdef inline void _drop_last(BatchCache* cache) noexcept nogil:
 
 
 cdef void cache_truncate(BatchCache* cache, int64_t index) noexcept nogil:
+    """Drops batches that hold an operation > index."""
     while cache.count and _last(_at(cache, cache.count - 1)) > index:
         _drop_last(cache)
 
 
 cdef void cache_drop_unwritten(BatchCache* cache, int64_t serial) noexcept nogil:
+    """Drops batches with a serial above it: they were not written and never will be."""
     while cache.count and _at(cache, cache.count - 1).serial > serial:
         _drop_last(cache)
 
 
 cdef Batch* cache_find(BatchCache* cache, int64_t index) noexcept nogil:
+    """The batch that holds `index`, with a reference for the caller; NULL: a hole, or not there."""
     cdef size_t low = 0, high = cache.count, middle
     cdef Batch* batch
     cache.unread_bytes = 0

@@ -19,41 +19,20 @@ K8  A log whose directory was deleted, or replaced by another, acknowledges noth
 K9  In a shared log (sharing.pyx), a failure fails all that is queued, as in K4, and the log is recovered before the next write.
     The indexes are those of all processes. The log's append thread, a Python thread, writes in place of the pool.
 """
-from libc.errno cimport EAGAIN, EIO, ENOMEM, ESTALE
-from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free
-from libc.string cimport strdup
 
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store, load_acquire
-from kudu_storage._native.base.disk cimport DiskOps
-from kudu_storage._native.base.posix cimport (
-    CLOCK_MONOTONIC, c_write, monotonic_us, pthread_cond_broadcast, pthread_cond_destroy, pthread_cond_init,
-    pthread_cond_signal, pthread_cond_timedwait, pthread_cond_wait, pthread_condattr_init, pthread_condattr_setclock,
-    pthread_condattr_t, pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock, timespec,
-    timespec_of,
-)
-from kudu_storage._native.base.thread_pool cimport Job, fork_generation, pool_is_wanted, pool_run, pool_run_at
-from kudu_storage._native.wal.ahead cimport ahead_drop, ahead_make, ahead_want, watch_idle
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_memory, batch_release, epoch_release
-from kudu_storage._native.wal.cache cimport cache_clear, cache_drop_unwritten, cache_put, cache_trim
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.groups cimport (
-    GROUP_BATCHES_MAX, Group, close_segment, drop_scratch, drop_segment, sync_group, sync_segment, write_group,
-)
-from kudu_storage._native.wal.index_writer cimport index_drop, index_flush
-from kudu_storage._native.wal.manifest cimport detach_manifest, note_closed
-from kudu_storage._native.wal.page cimport EVERY_WAITER, interrupt_event, note_failure, wait_for_event
-from kudu_storage._native.wal.segment_files cimport FIRST_ALLOCATION, OUT_OF_MEMORY, cut_segment, is_no_space, is_shortage
-from kudu_storage._native.wal.sharing cimport (
-    APPEND_THREAD_IS_NEEDED, LOCK_IS_BUSY, close_shared_segment, follow_page, forget_segment, release_group,
-    sync_shared, trim_shared_segment, write_shared,
-)
-from kudu_storage._native.wal.sleepers cimport sleep_until, wake_sleepers
-from kudu_storage._native.wal.state cimport (
-    AHEAD_NONE, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, UNREPORTED_MAX, Sleeper, core_retain,
-)
-from kudu_storage._native.wal.truncations cimport truncations_add, truncations_release
+cdef enum TokenState:
+    TOKEN_PENDING = 0
+    TOKEN_DONE = 1
+    TOKEN_NO_SPACE = 2
+    TOKEN_POISONED = 3
+    TOKEN_CLOSED = 4
+
+cdef enum AppendStatus:
+    APPEND_OK = 0
+    APPEND_FULL = 1
+    APPEND_POISONED = 2
+    APPEND_CLOSED = 3
+    APPEND_MUCH = 4             # OK, and the caller should pump: for what is only to be with the kernel, it is the cheapest
 
 cdef extern from "<errno.h>":
     enum: ECANCELED
@@ -99,6 +78,7 @@ cdef inline bint _is_shared(const LogCore* core) noexcept nogil:
 
 
 cdef void core_lock(LogCore* core) noexcept nogil:
+    """Takes the mutex. In a shared log, what readers see is then up to date with the other processes."""
     pthread_mutex_lock(&core.mutex)
     if _is_shared(core):
         follow_page(core)
@@ -121,6 +101,7 @@ cdef inline bint _is_wanted(const LogCore* core) noexcept nogil:
 
 
 cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexcept nogil:
+    """Queues the batch (takes over the reference) and gives it its indexes; `schedule`: let the pool write it some time."""
     cdef size_t size = batch_memory(batch)
     if core.poison_errno:
         return APPEND_POISONED
@@ -158,6 +139,7 @@ cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexce
 
 
 cdef TokenState core_token_state(LogCore* core, const Epoch* epoch, int64_t serial, int64_t index) noexcept nogil:
+    """Of the batch with this serial; without an epoch, of the operation `index`, by any appender. Call with the mutex held."""
     # What an interval had not synced before the log was poisoned is not known to be on the disk.
     cdef bint fsync = core.durability == DURABILITY_FSYNC \
         or (core.durability == DURABILITY_INTERVAL and core.poison_errno != 0)
@@ -238,6 +220,10 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
 
 
 cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil:
+    """A caller has heard that the log holds everything up to this ended epoch's last index. That tells of all that
+    was lost behind that very index so far, and of no other loss; a second look at the epoch's tokens tells of
+    nothing.
+    """
     cdef int i, kept = 0
     pthread_mutex_lock(&core.mutex)
     if not epoch.is_reported:
@@ -251,6 +237,7 @@ cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil:
 
 
 cdef int64_t core_take_unreported(LogCore* core) noexcept nogil:
+    """The index behind which the oldest loss is that no caller has heard of, or -1. Afterwards all count as reported."""
     pthread_mutex_lock(&core.mutex)
     cdef int64_t index = core.unreported[0] if core.unreported_count else -1
     core.unreported_count = 0
@@ -270,7 +257,7 @@ cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil
         core.bytes_written += group.sizes[i]
         if batch.kind == ENTRY_REPLICATE:
             if batch.first_index <= last and core.truncations != NULL:
-                truncations_add(core.truncations, batch.first_index - 1, True)
+                truncations_add(core.truncations, batch.first_index - 1)
             last = batch.first_index + batch.count - 1
             core.written_term = batch.term
         serial = batch.serial
@@ -352,6 +339,7 @@ cdef void _drop_listeners(LogCore* core, bint settled_only, int fd) noexcept nog
 
 
 cdef bint core_listen(LogCore* core, Listener* listener) noexcept nogil:
+    """Whether there is nothing to wait for; else `listener` is the core's, which frees it. Call with the mutex held."""
     if core_token_state(core, listener.epoch, listener.serial, listener.index) != TOKEN_PENDING:
         return True
     if listener.epoch == NULL:
@@ -362,6 +350,7 @@ cdef bint core_listen(LogCore* core, Listener* listener) noexcept nogil:
 
 
 cdef void core_forget(LogCore* core, int fd) noexcept nogil:
+    """All listeners with this eventfd."""
     pthread_mutex_lock(&core.mutex)
     _drop_listeners(core, False, fd)
     pthread_mutex_unlock(&core.mutex)
@@ -407,6 +396,7 @@ cdef void _announce(LogCore* core) noexcept nogil:
 
 
 cdef void core_pump(LogCore* core) noexcept nogil:
+    """Writes what is queued now, in groups, unless another thread pumps. Never fails: what fails is noted."""
     pthread_mutex_lock(&core.mutex)
     if _can_pump(core):
         _pump(core, core.next_serial - 1)
@@ -531,6 +521,10 @@ cdef void _roll(LogCore* core) noexcept nogil:
 
 
 cdef int core_roll(LogCore* core, int64_t sequence, int64_t slice_us) noexcept nogil:
+    """Closes the segment `sequence` if it is open and has entries, or lets the group-commit leader do so. Returns 0
+    when there is nothing more to do, 1 if the leader has not done it within `slice_us`, or -errno if there is no
+    space for the footer.
+    """
     cdef timespec until = timespec_of(monotonic_us() + slice_us)
     cdef int status = 0
     cdef bint asked = False
@@ -572,6 +566,7 @@ cdef void _work(Job* job) noexcept nogil:
 
 
 cdef void core_schedule(LogCore* core) noexcept nogil:
+    """Call with the mutex held."""
     if core.scheduled:
         return
     core.scheduled = True
@@ -716,6 +711,7 @@ cdef void _wait_for_page(LogCore* core, uint32_t seen, bint is_reading, int64_t 
 
 
 cdef bint core_keep(LogCore* core, int64_t until_us) noexcept nogil:
+    """This, core_adopt() and core_fail_queue() are for a shared log, and are documented in shared_writer.pyi."""
     cdef uint32_t seen
     cdef bint is_needed
     pthread_mutex_lock(&core.mutex)
@@ -744,6 +740,7 @@ cdef void _wait_for_leader(LogCore* core) noexcept nogil:
 
 cdef uint8_t* core_adopt(LogCore* core, int64_t generation, uint8_t* header_after, size_t header_after_bytes, int codec,
                          int64_t segment_bytes, uint64_t writer_id) noexcept nogil:
+    """Returns the header that it replaced."""
     pthread_mutex_lock(&core.mutex)
     core.sharing.needs_append_thread = True        # No new leader begins, so the wait ends.
     _wait_for_leader(core)
@@ -889,6 +886,7 @@ cdef int core_close(LogCore* core, bint seal) noexcept nogil:
 
 
 cdef void core_poison(LogCore* core, int error, const char* what) noexcept nogil:
+    """Nothing is acknowledged any more. `what` must live for ever."""
     pthread_mutex_lock(&core.mutex)
     if _is_shared(core) and error != ESTALE:
         core.poison_what = what

@@ -3,10 +3,6 @@
 A payload is never copied before a reader asks for bytes: an entry keeps alive what holds it (a batch of the cache, a chunk
 that the segment reader returned, the bytes that a lookup read).
 """
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor
-from kudu_storage._native.wal.batch cimport Batch
 
 cdef struct Found:
     int32_t type            # ENTRY_REPLICATE or ENTRY_COMMIT; of a COMMIT nothing else is set
@@ -31,7 +27,3 @@ cdef class Entry:
     cdef readonly uint64_t timestamp
     cdef readonly int32_t op_type
     cdef readonly bint is_user      # an opaque entry of append(): a NO_OP with a payload
-
-# Takes the next entry of the LogEntryBatchPB under `cursor`: 1 = *found filled, 0 = used up, -1 = malformed.
-cdef int take_entry(Cursor* cursor, Found* found) noexcept nogil
-cdef Entry make_entry(object owner, const Found* found)

@@ -2,24 +2,6 @@
 
 May not touch: files, locks. One thread at a time may use an iterator; an Entry does not change while a caller refers to it.
 """
-cimport cython
-from cpython.buffer cimport PyBuffer_FillInfo
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from cpython.exc cimport PyErr_CheckSignals
-from cpython.ref cimport PyObject, _Py_REFCNT
-from libc.stdint cimport INT64_MAX
-from libc.string cimport memcmp, memcpy
-
-from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free
-from kudu_storage._native.encoding.cursor cimport Field, cursor_left, cursor_of, read_field, read_varint
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP, LogEntry, next_entry
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, batch_release
-from kudu_storage._native.wal.truncations cimport Truncations
-from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
-
-from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 cdef enum:
     PAYLOAD_BLOCK_BYTES = 64 << 10      # It stays in the CPU's cache, and malloc does not map pages for it.
@@ -106,6 +88,7 @@ cdef inline bint _payload_of(const LogEntry* entry, const uint8_t** data, Py_ssi
 
 
 cdef int take_entry(Cursor* cursor, Found* found) noexcept nogil:
+    """Takes the next entry of the LogEntryBatchPB under `cursor`: 1 = *found filled, 0 = used up, -1 = malformed."""
     cdef LogEntry entry
     cdef int status
     if _take_user(cursor, found):
@@ -190,6 +173,10 @@ def _copied_entry(bytes payload not None, term, index, timestamp, op_type, is_us
     found.data, found.size = payload, len(payload)
     found.term, found.index, found.timestamp, found.op_type, found.is_user = term, index, timestamp, op_type, is_user
     return make_entry(payload, &found)
+
+
+# Pickles have this name, and earlier releases that share a directory accept no other.
+_copied_entry.__module__ = "kudu_storage._native.wal.entries"
 
 
 cdef inline void _fill_entry(Entry entry, const Found* found) noexcept:

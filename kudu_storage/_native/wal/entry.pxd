@@ -3,9 +3,6 @@
 Schemas: consensus log.proto (LogEntryBatchPB, LogEntryPB) and consensus.proto (ReplicateMsg, CommitMsg). The slices point
 into the batch's bytes. Unknown fields are skipped; a field with the wrong wire type makes the batch malformed.
 """
-from libc.stdint cimport int32_t, int64_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice
 
 cdef enum:
     ENTRY_REPLICATE = 1

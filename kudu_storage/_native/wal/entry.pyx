@@ -3,13 +3,6 @@
 Strict where protobuf is lax: a field with the wrong wire type, a message repeated where one is expected, or a negative
 term or index makes the batch malformed. Kudu writes none of these.
 """
-from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
-from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
-
-from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat
 
 cdef enum:
     WIRE_VARINT = 0

@@ -6,12 +6,6 @@ marks a user's entry), so that real tools print them and a real server replays t
     LogEntryBatchPB { entry: LogEntryPB { type: REPLICATE, replicate: ReplicateMsg {
         id { term, index } timestamp op_type: NO_OP noop_request { payload } } } }
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy
-
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_NO_OP
 
 cdef enum:
     ENVELOPE_BYTES_MAX = 64     # 1 + 5 + 2 + 1 + 5 + 2 + 11 + 11 + 9 + 2 + 2 + 5 + 1 + 5 = 62; a whole copy's width

@@ -9,30 +9,14 @@ at most one mark for each batch. A mark says that an operation and all later one
  X3  Threads share an extent. It changes only under the GIL, and a read keeps its position in its own variables.
 May not touch: the writer, policy. A small read from the page cache holds the GIL, because releasing it costs as much.
 """
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING
-from libc.errno cimport EINTR, ENOMEM, errno
-from libc.stdint cimport INT64_MAX, uint32_t
-from libc.stdlib cimport free, realloc
-from libc.string cimport memcmp, memcpy, memmove
-from posix.fcntl cimport O_CLOEXEC, O_NONBLOCK, O_RDONLY, open as open_file
-from posix.stat cimport fstat, struct_stat
-from posix.types cimport off_t
-from posix.unistd cimport close, pread
 
-from kudu_storage._native.base.cipher cimport FileCipher, apply_keystream
-from kudu_storage._native.base.crc32c cimport crc32c_by, crc32c_fn, crc32c_function
-from kudu_storage._native.encoding.codec cimport CODEC_NONE, codec_can_expand, codec_decompress
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.wal.batch cimport batch_new, batch_release
-from kudu_storage._native.wal.entries cimport Found, take_entry
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.segment cimport BatchRef
+cdef enum:
+    READ_BYTES_MAX = 256 << 10      # of one read, unless a batch is larger. It stays in the CPU's cache.
 
-import os
-
-from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
-from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
+# Where a search ended without its operation.
+cdef struct SearchEnd:
+    int64_t offset
+    int64_t found                   # the later operation that the batch there has instead, or 0
 
 cdef extern from * nogil:
     """
@@ -66,6 +50,7 @@ cdef int64_t EXTENT_BATCH_BYTES_MAX = ENTRY_BATCH_BYTES_MAX
 @cython.final
 cdef class SegmentDescriptor:
     """It is closed with its last reference, so never during another thread's read."""
+    cdef int fd
 
     def __cinit__(self):
         self.fd = -1
@@ -78,6 +63,8 @@ cdef class SegmentDescriptor:
 @cython.final
 cdef class ExtentChunk(BatchChunk):
     """Its memory is recycled with that of the log's batches, and is no larger than the read."""
+    cdef Batch* memory              # holds `data`
+    cdef int64_t end_offset         # in the file, after the last batch
 
     def __dealloc__(self):
         self.data = NULL
@@ -89,6 +76,37 @@ cdef class ExtentChunk(BatchChunk):
 @cython.no_gc                   # lookup.pyx ends the cycle through `home`
 cdef class Extent:
     """See extent.pyi."""
+    cdef readonly object segment    # a wal.reader.Segment without its descriptor
+    cdef readonly int64_t first
+    cdef readonly int64_t last
+    cdef readonly int64_t end_offset
+    cdef int64_t sequence
+    cdef int64_t first_offset
+    cdef size_t skipped_bytes       # of the first batch, which belong to the previous extent
+    cdef bint is_active             # `last` and `end_offset` follow the writer
+    cdef int codec
+    cdef int64_t header_bytes
+    cdef AesKey key
+    # the file
+    cdef SegmentDescriptor descriptor       # None: each reader opens the file
+    cdef bint keeps_descriptor
+    cdef bytes path
+    cdef int64_t identity[5]
+    cdef bint has_footer
+    cdef bytes fingerprint
+    cdef int64_t fingerprint_offset
+    # the sparse index
+    cdef uint64_t* marks
+    cdef Py_ssize_t mark_count
+    cdef Py_ssize_t mark_capacity
+    cdef int64_t hinted_to          # The marks have what the log index says of the operations up to it.
+    cdef int64_t unhinted_to        # The log index has failed, and is not asked again for the operations up to it.
+    cdef int64_t batch_bytes        # the average stored size of the last read's batches
+    cdef double stored_share        # of their size after decompression
+    # for lookup.pyx
+    cdef list home                  # its log's extents, while it is one of them
+    cdef uint64_t used_at
+    cdef bint serves_lookups
 
     def __cinit__(self, segment, int64_t first, int64_t last, int64_t first_offset, size_t skipped_bytes, *,
                   bint is_active, bint keeps_descriptor, bytes fingerprint not None):

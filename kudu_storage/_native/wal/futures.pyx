@@ -5,17 +5,6 @@ F1  While a queue has futures, the writer is armed for the first one's token, or
 F2  A task that is woken directly may run its loop again, as with nest_asyncio. That loop then calls the same reader, which
     wakes the remaining tasks: the eventfd is read only afterwards, and the reader's context is not entered meanwhile.
 """
-cimport cython
-from cpython.ref cimport PyObject
-
-from kudu_storage._native.wal.core cimport TOKEN_PENDING
-from kudu_storage._native.wal.writer cimport Append, LogWriter
-
-from asyncio import CancelledError, InvalidStateError, get_running_loop
-from collections import deque
-from contextvars import copy_context
-
-from kudu_storage.errors import LogClosed
 
 cdef extern from "Python.h":
     ctypedef struct PyThreadState:
@@ -23,6 +12,9 @@ cdef extern from "Python.h":
     PyThreadState* PyThreadState_Get()
     int PyContext_Enter(object context) except -1
     int PyContext_Exit(object context) except -1
+
+# Waiters imports these, so that a log which is never awaited does not load asyncio.
+cdef object CancelledError, InvalidStateError, get_running_loop
 
 
 @cython.final
@@ -115,6 +107,10 @@ cdef class Waiters:
     """The native base class of LoopWaiters, which supplies `_lock` and `_bind()`."""
     cdef public FutureQueue _binding    # These two are changed only under the lock.
     cdef public LogWriter _writer       # None: the log is closed
+
+    def __cinit__(self):
+        global CancelledError, InvalidStateError, get_running_loop
+        from asyncio import CancelledError, InvalidStateError, get_running_loop
 
     def future_of(self, Append token not None):
         """Return a future of the running loop that ends when the token is settled, or None if it is settled already."""

@@ -1,33 +1,21 @@
-"""Writes groups of batches to segments, in Kudu's format (docs/formats/wal.md). Declared in groups.pxd.
+"""The I/O of a log's group-commit leader (core.pyx): it encodes a group, writes it, syncs, and rolls segments.
+The format is Kudu's (docs/formats/wal.md).
+
+Only the thread that has set `pumping` calls these, and never with the log's mutex held.
 
 May not touch: the queue, tokens, waiters.
 """
-from libc.errno cimport EIO, ENOMEM, ESTALE
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, realloc
-from libc.string cimport memset
 
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store
-from kudu_storage._native.base.awaited cimport note_awaited
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.base.disk cimport iovec
-from kudu_storage._native.base.posix cimport monotonic_us, realtime_us
-from kudu_storage._native.encoding.lz4 cimport lz4_bound, lz4_compress
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed32, put_varint
-from kudu_storage._native.wal.ahead cimport ahead_take
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.index_writer cimport index_batch, index_flush
-from kudu_storage._native.wal.manifest cimport attach_manifest, note_begun, note_synced
-from kudu_storage._native.wal.page cimport note_failure
-from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, header_bytes, is_no_space, is_own_directory, is_unlinked,
-    make_segment, of_sync, segment_name, write_segment, zero_ahead,
-)
-from kudu_storage._native.wal.state cimport (
-    BOUND_COUNT, DURABILITY_FSYNC, DURABILITY_INTERVAL, DURABILITY_OS, FIRST_BOUND_US, Durations,
-)
+cdef enum:
+    GROUP_BATCHES_MAX = 1000                # IOV_MAX is 1024
+
+cdef struct Group:
+    int count
+    int64_t bytes                           # in the file
+    bint is_begun                           # some of it may be in the file
+    Batch* batches[GROUP_BATCHES_MAX]       # an appending thread may write the last one's `next` meanwhile
+    iovec parts[GROUP_BATCHES_MAX]
+    int64_t sizes[GROUP_BATCHES_MAX]        # of each entry in the file
 
 cdef enum:
     FOOTER_ROOM = 64
@@ -51,6 +39,7 @@ cdef void _note_duration(Durations* durations, int64_t began_us) noexcept nogil:
 
 
 cdef int sync_segment(LogCore* core) noexcept nogil:
+    """0 or -errno."""
     cdef int64_t began_us = monotonic_us()
     cdef int status = of_sync(core.ops.sync(core.disk, core.fd))
     _note_duration(&core.sync_durations, began_us)
@@ -121,6 +110,7 @@ cdef int _write_footer(LogCore* core) noexcept nogil:
 
 
 cdef int close_segment(LogCore* core) noexcept nogil:
+    """Footer and sync. 0 or -errno; without space for the footer the segment stays open."""
     cdef int status = 0
     if core.unsynced_since_us:
         # A footer on the disk says that all before it is there: it must not arrive first.
@@ -178,6 +168,9 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
 
 
 cdef void drop_segment(LogCore* core) noexcept nogil:
+    """Removes the open segment, in which nothing was written (the disk was full). If it comes back after a crash,
+    opening removes it.
+    """
     cdef char name[PATH_BYTES]
     segment_name(core, core.sequence, name)
     core.ops.close(core.disk, core.fd)
@@ -283,6 +276,7 @@ cdef int _encode(LogCore* core, Group* group, int first, int end) noexcept nogil
 
 
 cdef void drop_scratch(LogCore* core) noexcept nogil:
+    """The memory in which groups are compressed."""
     free(core.scratch)
     core.scratch = NULL
     core.scratch_bytes = 0
@@ -402,6 +396,9 @@ cdef int64_t _write_and_index(LogCore* core, Group* group) noexcept nogil:
 
 
 cdef int64_t write_group(LogCore* core, Group* group) noexcept nogil:
+    """Lowers `count` where the segment would be over its size. 0, -errno or OUT_OF_MEMORY; for want of space or
+    memory the file is cut back (wal/core.K4).
+    """
     cdef int64_t began_us = monotonic_us()
     cdef int64_t status = _write_and_index(core, group)
     _note_duration(&core.append_durations, began_us)
@@ -411,6 +408,7 @@ cdef int64_t write_group(LogCore* core, Group* group) noexcept nogil:
 
 
 cdef int sync_group(LogCore* core) noexcept nogil:
+    """After write_group(): syncs if the log's durability asks for it now. 0 or -errno."""
     cdef int64_t now
     if core.durability == DURABILITY_FSYNC:
         return sync_segment(core)

@@ -10,29 +10,6 @@ Python runs only to open an extent, to read the log index and to describe an err
      their indexes. The least recently used go first.
  L4  The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
 """
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from cpython.exc cimport PyErr_CheckSignals
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy
-from posix.resource cimport RLIMIT_NOFILE, getrlimit, rlimit
-
-from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.base.posix cimport pthread_mutex_lock, pthread_mutex_unlock
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, Batch
-from kudu_storage._native.wal.cache cimport cache_find
-from kudu_storage._native.wal.core cimport core_lock
-from kudu_storage._native.wal.entries cimport CachedBatch, Found, make_entry, take_entry
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.extent cimport READ_BYTES_MAX, Extent, ExtentChunk, SearchEnd, SegmentDescriptor
-from kudu_storage._native.wal.index_writer cimport index_find
-from kudu_storage._native.wal.state cimport LogCore
-from kudu_storage._native.wal.truncations cimport Truncations
-from kudu_storage._native.wal.writer cimport LogWriter
-
-from kudu_storage.errors import BadFormat, KuduStorageError
-from kudu_storage.process.forks import after_fork_in_child
 
 cdef enum:
     EXTENTS_MAX = 256

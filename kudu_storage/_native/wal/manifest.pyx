@@ -1,15 +1,9 @@
-"""Stores records in a log's manifest (docs/formats/wal.md). Declared in manifest.pxd.
+"""Stores the group-commit leader's records in a log's manifest (docs/formats/wal.md). wal/manifest.py has the rules.
+
+None of these can fail: a record that is not stored leaves an earlier one, which is still true.
 
 It uses a mapping, because that needs no descriptor, and a write() would add several percent to a fast sync.
 """
-from libc.stdint cimport uint8_t, uint64_t
-from libc.stdio cimport snprintf
-from posix.fcntl cimport O_CLOEXEC, O_RDWR, open as c_open
-from posix.mman cimport MAP_FAILED, MAP_SHARED, PROT_READ, PROT_WRITE, mmap, munmap
-from posix.unistd cimport close, pread
-
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.wal.segment_files cimport PATH_BYTES
 
 cdef extern from "<fcntl.h>":
     enum: O_NOFOLLOW
@@ -18,7 +12,7 @@ cdef const char* NAME = b".kudutmp.log-manifest"
 MANIFEST_NAME = NAME.decode()
 
 cdef enum:
-    SLOT_BYTES = 64
+    MANIFEST_SLOT_BYTES = 64
     FILE_BYTES = 512
     SLOT_WRITER = 1
     # Syncs take turns with these, so that neither a kill nor a process that was delayed spoils the latest record.
@@ -40,6 +34,7 @@ cdef inline uint64_t _checksum(const Record* record) noexcept nogil:
 
 
 cdef void attach_manifest(LogCore* core) noexcept nogil:
+    """Maps the directory's manifest, if it has one. In a shared log, call it under the tail's lock."""
     cdef char path[PATH_BYTES]
     cdef Record start
     cdef void* mapped = MAP_FAILED
@@ -67,15 +62,17 @@ cdef void _store(LogCore* core, int slot, int64_t sequence, int64_t offset, int6
     cdef Record record = Record(core.manifest_epoch, sequence, offset, term, index, core.writer_id, 0)
     if core.manifest != NULL:
         record.checksum = _checksum(&record)
-        core.ops.store(core.disk, core.directory, NAME, core.manifest, slot * SLOT_BYTES, &record, sizeof(Record))
+        core.ops.store(core.disk, core.directory, NAME, core.manifest, slot * MANIFEST_SLOT_BYTES, &record, sizeof(Record))
 
 
 cdef void note_synced(LogCore* core, int64_t sync_count, int64_t sequence, int64_t offset, int64_t term,
                       int64_t index) noexcept nogil:
+    """The log is synced up to this offset of this segment, and that is the last operation before it."""
     _store(core, SLOT_SYNCED + <int> (sync_count % SYNCED_SLOT_COUNT), sequence, offset, term, index)
 
 
 cdef void note_begun(LogCore* core, int64_t sequence) noexcept nogil:
+    """Before the segment gets its name."""
     _store(core, SLOT_WRITER, sequence, 0, 0, 0)
 
 

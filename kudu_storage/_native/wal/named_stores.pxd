@@ -11,12 +11,6 @@
  N4  A write that came after a backup is in none of its stores, whatever its COMMIT names or a restart has marked: the source
      and the backup may both have used an id again. Its rows are found by key.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
-from libc.string cimport memcmp
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice
-from kudu_storage._native.wal.row_results cimport RowOutcome, StoreName, next_result
 
 cdef enum:
     RESULT_BYTES_KNOWN_MAX = 32

@@ -1,10 +1,4 @@
 """Checks the stores that a log's COMMITs refer to against the superblock. Declared in named_stores.pxd."""
-from libc.stdint cimport INT64_MAX, UINT64_MAX
-from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_of
-from kudu_storage._native.wal.row_results cimport OUTCOME_MUTATED, StoreName, next_store, outcome_of
 
 
 cdef class NamedStores:

@@ -3,19 +3,6 @@
 Batches are serialised LogEntryBatchPB, as the log's cache has them. May not touch: files, locks. Holds the GIL: what it reads is
 in memory, and little.
 """
-cimport cython
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_left, cursor_of
-from kudu_storage._native.wal.entry cimport ENTRY_COMMIT, ENTRY_REPLICATE, OP_CHANGE_CONFIG, OP_NO_OP, LogEntry, next_entry
-from kudu_storage._native.wal.entries cimport Found, take_entry
-from kudu_storage._native.wal.segment cimport BatchChunk
-from kudu_storage._native.encoding.protobuf_writer cimport put_varint, varint_size
-
-from kudu_storage.errors import BadFormat, InvalidArgument
 
 
 cdef inline int32_t _kind(const Found* found) noexcept nogil:
@@ -27,7 +14,7 @@ cdef inline int32_t _kind(const Found* found) noexcept nogil:
     return 0
 
 
-cdef object _malformed():
+cdef object _malformed_batch():
     return BadFormat("a batch of operations cannot be parsed")
 
 
@@ -101,7 +88,7 @@ def look(batch, int64_t first, int64_t last, size_t max_bytes):
             run_last = found.index
             end = cursor.pos
         if status < 0:
-            raise _malformed()
+            raise _malformed_batch()
         if begin == NULL:
             return 0, 0, runs
         runs.append((run_term, run_first, run_last, run_kind, end - run_begin, request))
@@ -124,7 +111,7 @@ def operations(batch, int64_t first, int64_t last):
         while True:
             status = take_entry(&cursor, &found)
             if status < 0:
-                raise _malformed()
+                raise _malformed_batch()
             if status == 0:
                 return all_made
             if found.type != ENTRY_REPLICATE or found.index < first or found.index > last:
@@ -226,7 +213,7 @@ cdef class LogScan:
         while True:
             status = next_entry(cursor, &entry)
             if status < 0:
-                raise _malformed()
+                raise _malformed_batch()
             if status == 0:
                 return 0
             if entry.type == ENTRY_COMMIT:

@@ -8,7 +8,6 @@ P3  `history` is odd while entries that were published are being removed or repl
 P4  Positions count what was ever published, and never go back. All that is at or below `synced` is on the disk.
 P5  No wait relies on a wake-up alone, because the process that owes it may die. Each has a timeout.
 """
-from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 cdef extern from * nogil:
     """
@@ -59,7 +58,7 @@ cdef struct Tail:
     int64_t plain_from_sequence
 
 # The truncations and replacements. Number n left the entries up to `stayed[(n - 1) % CUTS_HELD]`.
-cdef struct Cuts:
+cdef struct SharedCuts:
     int64_t count
     int64_t stayed[CUTS_HELD]
 
@@ -68,7 +67,7 @@ cdef struct Page:
     int64_t history
     int64_t published           # its lowest bit is the slot of the current tail
     Tail tails[2]
-    Cuts cuts
+    SharedCuts cuts
     int64_t is_dirty
     int64_t holder_pid          # of the process that has the tail's lock, or died with it
     int64_t is_wanted           # a process has waited long for that lock
@@ -89,18 +88,3 @@ cdef class SharedPage:
     cdef int64_t fork_generation
     cdef bint is_left
     cdef int64_t* _cell(self, Py_ssize_t offset) except NULL
-
-cdef void read_tail(const Page* page, Tail* tail) noexcept nogil
-cdef void publish_tail(Page* page, const Tail* tail) noexcept nogil
-cdef void add_cut(Page* page, int64_t stayed) noexcept nogil
-cdef void raise_synced(Page* page, int64_t position) noexcept nogil
-# Does nothing if another failure was noted after the first `known_count`.
-cdef void note_failure(Page* page, int64_t known_count, int error) noexcept nogil
-# Waits for a few milliseconds at most. `since_us` is 0, or when the earlier calls began that failed. 0, -EAGAIN or -errno.
-cdef int lock_tail(Page* page, int fd, int64_t pid, int64_t since_us) noexcept nogil
-cdef void unlock_tail(Page* page, int fd) noexcept nogil
-# Read `seen` from the event before looking at what it announces. `until_us` is a monotonic time.
-cdef void wait_for_event(uint32_t* event, uint32_t seen, uint32_t mask, int64_t until_us) noexcept nogil
-cdef void signal_event(uint32_t* event) noexcept nogil
-# Ends the waits whose masks have this bit, and by chance a few others.
-cdef void interrupt_event(uint32_t* event, uint32_t bit) noexcept nogil

@@ -1,17 +1,4 @@
 """The page of a shared log: its tail, the lock on that, and its events. Declared in page.pxd. May not touch: segments."""
-from libc.errno cimport EACCES, EAGAIN, EFAULT, EINTR, ENOSPC, errno
-from libc.limits cimport INT_MAX
-from libc.string cimport memcpy, memset
-from posix.mman cimport MAP_FAILED, MAP_SHARED, PROT_READ, PROT_WRITE, mmap, munmap
-
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store, load_acquire
-from kudu_storage._native.base.posix cimport monotonic_us, realtime_us, timespec, timespec_of
-from kudu_storage._native.base.thread_pool cimport fork_generation
-
-import os
-
-from kudu_storage._native.base.in_place import is_on_btrfs
-from kudu_storage.errors import InvalidArgument, NoSpace
 
 cdef extern from * nogil:
     """
@@ -63,6 +50,7 @@ cdef object _no_space():
 
 # -- events ------------------------------------------------------------------------------------------------------------
 cdef void wait_for_event(uint32_t* event, uint32_t seen, uint32_t mask, int64_t until_us) noexcept nogil:
+    """Read `seen` from the event before looking at what it announces. `until_us` is a monotonic time."""
     cdef timespec until = timespec_of(until_us)
     if _lacks_space(event):
         kudu_futex_wait(event, seen, &until, mask)
@@ -79,6 +67,7 @@ cdef void signal_event(uint32_t* event) noexcept nogil:
 
 
 cdef void interrupt_event(uint32_t* event, uint32_t bit) noexcept nogil:
+    """Ends the waits whose masks have this bit, and by chance a few others."""
     cdef uint32_t seen = load_acquire(event)
     while not _lacks_space(event) and not swap_word_if(event, seen, seen + 2):
         seen = load_acquire(event)
@@ -113,12 +102,16 @@ cdef void raise_synced(Page* page, int64_t position) noexcept nogil:
 
 
 cdef void note_failure(Page* page, int64_t known_count, int error) noexcept nogil:
+    """Does nothing if another failure was noted after the first `known_count`."""
     kudu_store(&page.failure_errno, error)
     swap_if(&page.failure_count, known_count, known_count + 1)
     signal_event(&page.acknowledged)
 
 
 cdef int lock_tail(Page* page, int fd, int64_t pid, int64_t since_us) noexcept nogil:
+    """Waits for a few milliseconds at most. `since_us` is 0, or when the earlier calls began that failed. 0, -EAGAIN
+    or -errno.
+    """
     cdef uint32_t seen = load_acquire(&page.unlocked)
     cdef int64_t now_us, until_us = 0
     if _lacks_space(page):

@@ -4,13 +4,6 @@ May not touch: files, other segments. Invariant:
  P1  An operation of the segment is void if and only if a later one has an index at or below its own. The later ones that can
      be the first such are exactly those whose index is not above the one before: the cuts.
 """
-from libc.stdint cimport int64_t, uint8_t
-
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, LogEntry, next_entry
-from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
-
-from kudu_storage.errors import BadFormat
 
 
 cdef class CutFinder:

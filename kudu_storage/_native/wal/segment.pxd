@@ -4,11 +4,6 @@ Layout of an entry (docs/formats/wal.md):
     u32 stored length | u32 length | u32 crc of the stored bytes | u32 crc of those 12 bytes | stored bytes   (v2)
     u32 length | u32 crc of the bytes | u32 crc of those 8 bytes | bytes                                      (v1)
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.cipher cimport AesKey
-from kudu_storage._native.base.crc32c cimport crc32c_fn
 
 cdef struct BatchRef:
     int64_t file_offset         # of the entry's header

@@ -16,31 +16,6 @@ header with a right checksum: found means corruption, not found means that the w
  S5  A segment may be written while it is scanned. A writer goes from front to back: when an entry was seen behind one that is
      incomplete, that one is complete by now, or corrupt. So corruption in an unclosed segment is looked at again before it is reported.
 """
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.errno cimport EINTR, errno
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memcpy, memmove, memset
-from posix.types cimport off_t
-from posix.unistd cimport pread, usleep
-
-import os
-
-from kudu_storage._native.base.cipher cimport FileCipher, apply_keystream
-from kudu_storage._native.encoding.codec cimport CODEC_NONE, codec_can_expand, codec_decompress
-from kudu_storage._native.base.crc32c cimport crc32c_by, crc32c_extend, crc32c_function
-
-from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
-from kudu_storage.errors import (
-    BadChecksum,
-    BadFormat,
-    CorruptionError,
-    DiskError,
-    InvalidArgument,
-    LimitExceeded,
-    Truncated,
-)
 
 cdef enum:
     STOP_NONE = 0

@@ -1,18 +1,15 @@
-"""Creates log segment files. Declared in segment_files.pxd. May not touch: the queue, the mutex, the pool."""
-from libc.errno cimport EACCES, EDQUOT, EIO, EMFILE, ENAMETOOLONG, ENFILE, ENOSPC, errno
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.stdio cimport snprintf
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy
+"""Creates log segment files: name, header and preallocated space. May not touch: the queue, the mutex, the pool.
 
-from kudu_storage._native.base.cipher cimport ENCRYPTION_HEADER_BYTES, apply_keystream, new_file_key
-from kudu_storage._native.wal.state cimport DURABILITY_FSYNC, DURABILITY_OS
-from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed32, put_varint, varint_size
+    .kudutmp.newsegment000007   being made by a roll        \\  renamed to wal-000000007 when all of its header is durable;
+    .kudutmp.newsegmentahead    made ahead, one at a time   /   what a crash leaves of them goes when the log is opened
+All calls may wait for the disk: never with the log's mutex held.
+"""
 
-cdef extern from "<fcntl.h>" nogil:
-    enum: O_RDWR
-    enum: O_CREAT
-    enum: O_EXCL
+cdef enum:
+    PATH_BYTES = 4096
+    FIRST_ALLOCATION = 64 << 10         # what an idle log may hold
+    SMALL_GROUPS_MIN = 16               # in a row: COMMITs between large groups are no reason for zeros
+    OUT_OF_MEMORY = -(1 << 20)          # a status that is no errno: nothing was written, and it is not the disk's fault
 
 cdef extern from "<sys/stat.h>" nogil:
     struct c_stat "stat":
@@ -55,10 +52,12 @@ cdef bint is_no_space(int64_t status) noexcept nogil:
 
 
 cdef bint is_shortage(int64_t status) noexcept nogil:
+    """Of space, memory or descriptors, which can pass."""
     return is_no_space(status) or status == OUT_OF_MEMORY or status == -EMFILE or status == -ENFILE
 
 
 cdef int of_sync(int status) noexcept nogil:
+    """A failed sync is final, also one for want of space: what the disk has is unknown."""
     return -EIO if is_no_space(status) else status
 
 
@@ -82,6 +81,9 @@ cdef int64_t write_all(LogCore* core, int fd, iovec* parts, int count, int64_t t
 
 
 cdef int64_t write_segment(LogCore* core, iovec* parts, int count, int64_t total, int64_t offset) noexcept nogil:
+    """Writes to the open segment, encrypted if that is. 0, OUT_OF_MEMORY, or -errno with a part possibly written.
+    Changes `parts`.
+    """
     if core.key.size:
         return _write_encrypted(core, parts, total, offset)
     return write_all(core, core.fd, parts, count, total, offset)
@@ -113,12 +115,17 @@ cdef int64_t _write_encrypted(LogCore* core, iovec* parts, int64_t total, int64_
 
 
 cdef int64_t write_zeros(LogCore* core, int fd, int64_t begin, int64_t allocated) noexcept nogil:
+    """Writes zeros from `begin` to the next multiple of 128 KiB, or to `allocated`. Returns their end, or -errno."""
     cdef int64_t end = min(begin - begin % ZEROS_BYTES + ZEROS_BYTES, allocated)
     cdef iovec part = iovec(&ZEROS[0], <size_t> (end - begin))
     return write_all(core, fd, &part, 1, end - begin, begin) or end
 
 
 cdef int zero_ahead(LogCore* core, int64_t offset, int64_t size) noexcept nogil:
+    """The group-commit leader calls it before it writes `size` bytes at this offset of the open segment. Zeros make
+    the next groups cheaper (docs/internals/log.md, "Zeros ahead of the entries"). 0 or -errno; no space for zeros is
+    no failure.
+    """
     cdef int64_t end = offset + size, step = end - end % ZEROS_BYTES, status
     if not core.zero_ahead:
         return 0
@@ -136,6 +143,9 @@ cdef int zero_ahead(LogCore* core, int64_t offset, int64_t size) noexcept nogil:
 
 
 cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil:
+    """The group-commit leader shortens the open segment only with this, so that `allocated` and `zeroed` never lie
+    behind its end. 0 or -errno.
+    """
     cdef int status = core.ops.truncate(core.disk, core.fd, size)
     if status == 0:
         core.allocated = size
@@ -145,6 +155,9 @@ cdef int cut_segment(LogCore* core, int64_t size) noexcept nogil:
 
 # -- whose directory it is -----------------------------------------------------------------------------------------
 cdef bint is_own_directory(const LogCore* core) noexcept nogil:
+    """Whether the directory still is the one that was locked: it may have been deleted or moved, and another one
+    made in its place.
+    """
     cdef char name[PATH_BYTES]
     cdef c_stat found
     if core.lock_inode == 0:
@@ -157,6 +170,7 @@ cdef bint is_own_directory(const LogCore* core) noexcept nogil:
 
 
 cdef bint is_unlinked(const LogCore* core) noexcept nogil:
+    """Whether the segment being written lost its name: no reader will find what is in it."""
     cdef char name[PATH_BYTES]
     cdef c_stat found, named
     if kudu_has_links(core.fd) or stat_of_file(core.fd, &found) != 0 or found.st_nlink != 0:
@@ -171,15 +185,20 @@ cdef inline int64_t _content_offset(const LogCore* core) noexcept nogil:
 
 
 cdef int64_t header_bytes(const LogCore* core, int64_t sequence) noexcept nogil:
+    """The bytes of the headers that segment `sequence` begins with."""
     return _content_offset(core) + <int64_t> (
         MAGIC_BYTES + core.header_before_bytes + 1 + varint_size(<uint64_t> sequence) + core.header_after_bytes)
 
 
 cdef void segment_name(const LogCore* core, int64_t sequence, char* name) noexcept nogil:
+    """PATH_BYTES are enough for each name of a log that was opened."""
     snprintf(name, PATH_BYTES, b"%s/wal-%09lld", core.directory, <long long> sequence)
 
 
 cdef int make_file(LogCore* core, const char* temporary, int64_t sequence, AesKey* key) noexcept nogil:
+    """A new file `temporary` with the segment's header, neither synced nor renamed: its descriptor, -errno or
+    OUT_OF_MEMORY. In an encrypted log, `key` receives the file's key.
+    """
     cdef int64_t size = header_bytes(core, sequence), start = _content_offset(core), status
     cdef uint8_t* header = <uint8_t*> malloc(<size_t> size)
     cdef uint8_t* out
@@ -214,6 +233,7 @@ cdef int make_file(LogCore* core, const char* temporary, int64_t sequence, AesKe
 
 
 cdef int make_segment(LogCore* core, int64_t sequence) noexcept nogil:
+    """The next segment as a roll makes it: header, sync, and its name. Its descriptor, -errno or OUT_OF_MEMORY."""
     cdef char temporary[PATH_BYTES]
     cdef char name[PATH_BYTES]
     cdef int fd, status = 0

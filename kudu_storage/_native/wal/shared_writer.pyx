@@ -1,26 +1,4 @@
 """The writer of one process of a shared log. sharing.pyx does its I/O."""
-from libc.errno cimport ENOMEM
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy
-
-from kudu_storage._native.base.atomics cimport kudu_load
-from kudu_storage._native.base.posix cimport monotonic_us, pthread_mutex_lock, pthread_mutex_unlock
-from kudu_storage._native.wal.batch cimport Batch, Epoch, batch_new
-from kudu_storage._native.wal.core cimport TOKEN_PENDING, core_adopt, core_fail_queue, core_keep, core_token_state
-from kudu_storage._native.wal.page cimport SharedPage, Tail, read_tail
-from kudu_storage._native.wal.state cimport DURABILITY_OS
-from kudu_storage._native.wal.writer cimport Append, LogWriter
-
-import os
-import time
-
-from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage._native.wal.writer import seconds_of
-from kudu_storage.errors import LogBackpressure, LogClosed, WaitTimeout
-from kudu_storage.process.event_loop import current_loop
-from kudu_storage.process.event_waiter import EventWaiter
-from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
 cdef double POLL_S = 0.01
 cdef double UNNAMED_S = 2       # for a holder that has not stored its id, and may only lack a CPU

@@ -1,4 +1,7 @@
-"""Writes and syncs the groups of a log that several processes append to. Declared in sharing.pxd.
+"""What a log's group-commit leader (core.pyx) does differently if other processes append too.
+
+It takes the tail's lock, goes on where the page says, numbers and writes its group, publishes the new tail, and unlocks.
+Then it waits for a sync, which one process runs for all.
 
 S1  A batch is encoded with a guess of its ids. If another process has appended meanwhile, it is encoded again.
 S2  A group is published only once it is written, and acknowledged only if no sync has failed between its write and its sync.
@@ -7,39 +10,11 @@ S4  Of the writers that a sync has released, the last to return syncs. The other
     Otherwise the first would sync alone, and the others would all wait for the next sync.
 May not touch: the queue, tokens, waiters.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.errno cimport EAGAIN, EIO, ENOENT, ESTALE
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport malloc
-from libc.string cimport memcpy
-from posix.fcntl cimport O_RDWR
-from posix.unistd cimport pread
 
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store, load_acquire
-from kudu_storage._native.base.cipher cimport ENCRYPTION_HEADER_BYTES, read_file_key
-from kudu_storage._native.base.posix cimport monotonic_us
-from kudu_storage._native.encoding.codec cimport CODEC_SNAPPY, CODEC_ZLIB
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.wal.batch cimport ENTRY_HEADER_BYTES, Batch, Ids, batch_new, batch_release, batch_retain
-from kudu_storage._native.wal.cache cimport cache_clear
-from kudu_storage._native.wal.entries cimport Found, take_entry
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE
-from kudu_storage._native.wal.envelope cimport Envelope, make_envelope, put_entry
-from kudu_storage._native.wal.groups cimport close_segment, drop_segment, sync_segment, write_group
-from kudu_storage._native.wal.index_writer cimport index_flush
-from kudu_storage._native.wal.manifest cimport attach_manifest, note_closed
-from kudu_storage._native.wal.page cimport (
-    EVERY_WAITER, Page, Tail, add_cut, fence, lock_tail, note_failure, publish_tail, raise_synced, read_tail, signal_event,
-    swap_if, unlock_tail, wait_for_event,
-)
-from kudu_storage._native.wal.segment_files cimport (
-    FIRST_ALLOCATION, OUT_OF_MEMORY, PATH_BYTES, cut_segment, is_own_directory, is_shortage, segment_name,
-)
-from kudu_storage._native.wal.state cimport DURABILITY_FSYNC, DURABILITY_OS, Sharing
-
-from kudu_storage._native.encoding import codec as _codec
-from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
+# Statuses that are no errno. Nothing was written, and the queue stays as it is.
+cdef enum:
+    LOCK_IS_BUSY = -(1 << 21)
+    APPEND_THREAD_IS_NEEDED = -(1 << 22)       # to recover the log or to adopt its settings, which takes Python
 
 cdef enum:
     LEASE_US = 10000            # After it any process may sync, because the holder may be stopped or dead.
@@ -82,7 +57,7 @@ cdef int _adopt_segment(LogCore* core) noexcept nogil:
     if own.file_id != tail.file_id:
         forget_segment(core)
         if tail.file_id:
-            status = _open_segment(core, tail.sequence)
+            status = _open_shared_segment(core, tail.sequence)
             if status < 0:
                 return status
         own.file_id, own.opened_position = tail.file_id, tail.position
@@ -98,7 +73,7 @@ cdef int _adopt_segment(LogCore* core) noexcept nogil:
     return 0
 
 
-cdef int _open_segment(LogCore* core, int64_t sequence) noexcept nogil:
+cdef int _open_shared_segment(LogCore* core, int64_t sequence) noexcept nogil:
     cdef char name[PATH_BYTES]
     cdef uint8_t header[ENCRYPTION_HEADER_BYTES]
     cdef int fd, status = 0
@@ -179,7 +154,7 @@ cdef size_t _encode_again(const Batch* batch, const Ids* ids, uint8_t* out) noex
     return size
 
 
-cdef bint _compress(Batch* batch, int codec) noexcept with gil:
+cdef bint _compress_shared(Batch* batch, int codec) noexcept with gil:
     cdef bytes packed
     try:
         packed = _codec.compress(
@@ -220,7 +195,7 @@ cdef Batch* _numbered(const LogCore* core, Batch* batch, const Tail* before) noe
     copy.count, copy.kind = batch.count, batch.kind
     copy.ids = ids
     kudu_add(&ids.references, 1)
-    if is_compressed_here and not _compress(copy, core.codec):
+    if is_compressed_here and not _compress_shared(copy, core.codec):
         batch_release(copy)
         return NULL
     return copy
@@ -268,6 +243,9 @@ cdef int64_t _write_numbered(LogCore* core, Group* group) noexcept nogil:
 
 # -- writing -----------------------------------------------------------------------------------------------------------
 cdef int64_t write_shared(LogCore* core, Group* group) noexcept nogil:
+    """The leader calls these without the log's mutex. They return 0, -errno, or one of the statuses above. Like
+    write_group(). After a success, the group holds references to the batches as they were written.
+    """
     cdef Sharing* own = &core.sharing
     cdef Tail* tail = &own.tail
     cdef Batch* first = group.batches[0]
@@ -312,6 +290,7 @@ cdef int64_t write_shared(LogCore* core, Group* group) noexcept nogil:
 
 
 cdef int close_shared_segment(LogCore* core, int64_t sequence) noexcept nogil:
+    """0: whichever is open."""
     cdef int status = _take_tail(core)
     if status < 0:
         return status
@@ -327,6 +306,7 @@ cdef int close_shared_segment(LogCore* core, int64_t sequence) noexcept nogil:
 
 
 cdef int trim_shared_segment(LogCore* core, int64_t groups) noexcept nogil:
+    """Unless a later group was written."""
     cdef int status = _take_tail(core)
     if status < 0:
         return status
@@ -369,6 +349,7 @@ cdef int _sync_for_all(LogCore* core) noexcept nogil:
 
 
 cdef int sync_shared(LogCore* core) noexcept nogil:
+    """All that the last write_shared() saw."""
     cdef Sharing* own = &core.sharing
     cdef Page* page = own.page
     cdef int64_t synced, lease, now_us, watched = -1, until_us = 0, gather_until_us = 0
@@ -405,6 +386,7 @@ cdef int sync_shared(LogCore* core) noexcept nogil:
 
 # -- what readers see --------------------------------------------------------------------------------------------------
 cdef void follow_page(LogCore* core) noexcept nogil:
+    """Brings what readers see up to date with the page. Call with the mutex held."""
     cdef Sharing* own = &core.sharing
     cdef Tail tail
     cdef int64_t synced = kudu_load(&own.page.synced), history

@@ -4,11 +4,6 @@ A broadcast would wake all of them after each group, and they would sleep again 
 those that are settled wake up, without the mutex. Each wakes two more before it takes the GIL, so that the leader makes one
 system call and a busy interpreter delays no wake-up.
 """
-from libc.stdint cimport int64_t, uint32_t
-
-from kudu_storage._native.base.atomics cimport load_acquire, store_release
-from kudu_storage._native.base.posix cimport monotonic_us, pthread_mutex_lock, pthread_mutex_unlock, timespec, timespec_of
-from kudu_storage._native.wal.state cimport LogCore, Sleeper
 
 cdef extern from * nogil:
     """

@@ -7,18 +7,6 @@ Python object by a moment. Its fields are guarded as follows:
     `ahead`             the next segment; the thread that sets AHEAD_BUSY may use the rest of it without the mutex
 What readers see of the segment being written is a copy under the mutex (`seen_*`), taken when a group ends.
 """
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-
-from kudu_storage._native.base.atomics cimport kudu_add
-from kudu_storage._native.base.cipher cimport AesKey
-from kudu_storage._native.base.disk cimport DiskOps
-from kudu_storage._native.base.posix cimport pthread_cond_t, pthread_mutex_t
-from kudu_storage._native.base.thread_pool cimport Job
-from kudu_storage._native.wal.batch cimport Batch, Epoch
-from kudu_storage._native.wal.cache cimport BatchCache
-from kudu_storage._native.wal.page cimport Page, Tail
-from kudu_storage._native.wal.truncations cimport TruncationList
 
 cdef enum Durability:
     DURABILITY_FSYNC = 0        # acknowledged when synced

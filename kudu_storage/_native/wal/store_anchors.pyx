@@ -5,19 +5,6 @@ compaction runs. The operation's time and size are in its REPLICATE, which
 comes before the COMMIT, so those without one are kept: a ring, [first, next) by index. Nothing here validates the log's
 order; an operation that is replaced is forgotten, one that is missing has no time.
 """
-from collections import namedtuple
-
-from libc.stdint cimport int64_t, uint64_t
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.encoding.cursor cimport Cursor, Slice, cursor_of
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, LogEntry, next_entry
-from kudu_storage._native.wal.row_results cimport (
-    OUTCOME_MUTATED, RowOutcome, StoreName, next_result, next_store, outcome_of,
-)
-from kudu_storage._native.wal.segment cimport BatchChunk
-
-from kudu_storage.errors import BadFormat
 
 StoreUse = namedtuple("StoreUse", "memrowset_id rowset_id dms_id first_index first_timestamp last_index operations rows "
                                   "bytes")
@@ -26,10 +13,10 @@ InFlight = namedtuple("InFlight", "first_index first_timestamp operations")
 cdef enum:
     FIRST_CAPACITY = 64         # of both tables; a power of two
     OK = 0
-    MALFORMED = -1
-    NO_MEMORY = -2
+    ANCHORS_MALFORMED = -1
+    ANCHORS_NO_MEMORY = -2
 
-cdef struct Operation:
+cdef struct AnchoredOp:
     int64_t term
     uint64_t timestamp
     uint64_t request_bytes
@@ -58,7 +45,7 @@ cdef inline uint64_t _hash(int64_t memrowset, int64_t rowset, int64_t delta_stor
 cdef class StoreAnchors:
     """Collects the stores that a log's COMMITs refer to. See store_anchors.pyi."""
 
-    cdef Operation* ring
+    cdef AnchoredOp* ring
     cdef uint64_t ring_mask
     cdef int64_t first              # [first, next): operations of which the first has no COMMIT; 0: none yet
     cdef int64_t next
@@ -68,7 +55,7 @@ cdef class StoreAnchors:
     cdef Use* last_use              # of the row operation before: rows of a batch mostly go to one store
 
     def __cinit__(self):
-        self.ring = <Operation*> calloc(FIRST_CAPACITY, sizeof(Operation))
+        self.ring = <AnchoredOp*> calloc(FIRST_CAPACITY, sizeof(AnchoredOp))
         self.uses = <Use*> calloc(FIRST_CAPACITY, sizeof(Use))
         if self.ring == NULL or self.uses == NULL:
             raise MemoryError()
@@ -88,9 +75,9 @@ cdef class StoreAnchors:
                 if status != OK:
                     break
                 at += 1
-        if status == NO_MEMORY:
+        if status == ANCHORS_NO_MEMORY:
             raise MemoryError()
-        if status == MALFORMED:
+        if status == ANCHORS_MALFORMED:
             raise BadFormat("the entry batch passes its checksum but cannot be parsed",
                             offset=chunk.batches[at].file_offset)
 
@@ -100,20 +87,20 @@ cdef class StoreAnchors:
         while True:
             status = next_entry(&batch, &entry)
             if status <= 0:
-                return OK if status == 0 else MALFORMED
+                return OK if status == 0 else ANCHORS_MALFORMED
             if entry.index < 1 or entry.index >> 62:        # room for index + 1
-                return MALFORMED
+                return ANCHORS_MALFORMED
             status = self.add_replicate(&entry) if entry.type == ENTRY_REPLICATE else self.add_commit(&entry)
             if status != OK:
                 return status
 
     cdef int add_replicate(self, const LogEntry* entry) noexcept nogil:
-        cdef Operation* operation
+        cdef AnchoredOp* operation
         if entry.index < self.first or entry.index > self.next:
             self.first = self.next = entry.index        # the log begins here, or some are missing
         self.next = entry.index + 1                     # those from it on are replaced
         if <uint64_t> (self.next - self.first) > self.ring_mask + 1 and self.grow_ring() != OK:
-            return NO_MEMORY
+            return ANCHORS_NO_MEMORY
         operation = &self.ring[<uint64_t> entry.index & self.ring_mask]
         operation.term = entry.term
         operation.timestamp = entry.timestamp
@@ -123,10 +110,10 @@ cdef class StoreAnchors:
 
     cdef int grow_ring(self) noexcept nogil:
         cdef uint64_t mask = 2 * self.ring_mask + 1
-        cdef Operation* ring = <Operation*> calloc(mask + 1, sizeof(Operation))
+        cdef AnchoredOp* ring = <AnchoredOp*> calloc(mask + 1, sizeof(AnchoredOp))
         cdef int64_t index
         if ring == NULL:
-            return NO_MEMORY
+            return ANCHORS_NO_MEMORY
         for index in range(self.first, self.next):
             ring[<uint64_t> index & mask] = self.ring[<uint64_t> index & self.ring_mask]
         free(self.ring)
@@ -135,7 +122,7 @@ cdef class StoreAnchors:
         return OK
 
     cdef int add_commit(self, const LogEntry* entry) noexcept nogil:
-        cdef Operation* operation = NULL
+        cdef AnchoredOp* operation = NULL
         cdef int status
         if self.first <= entry.index < self.next:
             operation = &self.ring[<uint64_t> entry.index & self.ring_mask]
@@ -148,7 +135,7 @@ cdef class StoreAnchors:
                 self.first += 1
         return status
 
-    cdef int add_result(self, const LogEntry* entry, const Operation* operation) noexcept nogil:
+    cdef int add_result(self, const LogEntry* entry, const AnchoredOp* operation) noexcept nogil:
         cdef Cursor results = cursor_of(entry.result.data, entry.result.size)
         cdef Slice result
         cdef int64_t count = 0
@@ -158,7 +145,7 @@ cdef class StoreAnchors:
             count += 1
             more = next_result(&results, &result)
         if more < 0:
-            return MALFORMED
+            return ANCHORS_MALFORMED
         if count and operation != NULL:
             share = <double> operation.request_bytes / <double> count
         results = cursor_of(entry.result.data, entry.result.size)
@@ -168,31 +155,31 @@ cdef class StoreAnchors:
                 return status
         return OK
 
-    cdef int add_row(self, Slice result, int64_t index, const Operation* operation, double share) noexcept nogil:
+    cdef int add_row(self, Slice result, int64_t index, const AnchoredOp* operation, double share) noexcept nogil:
         """One OperationResultPB. One that failed, or is in a flushed store, names no store."""
         cdef Cursor cursor = cursor_of(result.data, result.size)
         cdef RowOutcome outcome
         cdef StoreName store
         cdef int status
         if outcome_of(result, &outcome) < 0:
-            return MALFORMED
+            return ANCHORS_MALFORMED
         if outcome != OUTCOME_MUTATED:
             return OK
         while True:
             status = next_store(&cursor, &store)
             if status <= 0:
-                return OK if status == 0 else MALFORMED
+                return OK if status == 0 else ANCHORS_MALFORMED
             if store.memrowset < 0 and (store.rowset < 0 or store.delta_store < 0):
                 continue
             status = self.add_store(&store, index, operation, share)
             if status != OK:
                 return status
 
-    cdef int add_store(self, const StoreName* store, int64_t index, const Operation* operation,
+    cdef int add_store(self, const StoreName* store, int64_t index, const AnchoredOp* operation,
                        double share) noexcept nogil:
         cdef Use* use = self.use_of(store.memrowset, store.rowset, store.delta_store)
         if use == NULL:
-            return NO_MEMORY
+            return ANCHORS_NO_MEMORY
         if use.first_index == 0 or index < use.first_index:
             use.first_index = index
             use.has_time = operation != NULL
@@ -231,7 +218,7 @@ cdef class StoreAnchors:
         cdef Use* uses = <Use*> calloc(mask + 1, sizeof(Use))
         cdef Use* use
         if uses == NULL:
-            return NO_MEMORY
+            return ANCHORS_NO_MEMORY
         for at in range(self.use_mask + 1):
             use = &self.uses[at]
             if use.operations:

@@ -1,12 +1,4 @@
 """Summarizes and filters log entries, so that copies of a log can be compared and joined. May not touch: files."""
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-
-from kudu_storage._native.base.crc32c cimport crc32c_extend
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, cursor_left, cursor_of, read_field
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_WRITE, LogEntry, next_entry
-from kudu_storage._native.wal.segment cimport BatchChunk, BatchRef
-
-from kudu_storage.errors import BadFormat
 
 
 cdef class Span:

@@ -6,10 +6,6 @@ remember how many there were when they began. The mutex is the last one taken, f
 
 The list of a shared log follows the cuts in its page, and has the same numbers.
 """
-from libc.stdint cimport int64_t
-
-from kudu_storage._native.base.posix cimport pthread_mutex_t
-from kudu_storage._native.wal.page cimport SharedPage
 
 cdef enum:
     TRUNCATIONS_HELD = 64
@@ -18,15 +14,10 @@ cdef struct TruncationList:
     int64_t references              # kudu_add
     pthread_mutex_t mutex
     int64_t count                   # written under the mutex; read by kudu_load, too
-    int64_t replaced_from           # the lowest operation that was replaced, INT64_MAX: none; as `count`
     int held
     int64_t numbers[TRUNCATIONS_HELD]     # only those behind which none cut deeper: rising, as `stayed`
     int64_t stayed[TRUNCATIONS_HELD]
 
-cdef void truncations_retain(TruncationList* truncations) noexcept nogil
-cdef void truncations_release(TruncationList* truncations) noexcept nogil
-# Operations above `stayed` are void; `replaced`: by others that are in the log from this moment on.
-cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint replaced) noexcept nogil
 
 cdef class Truncations:
     """Python's handle on a TruncationList. Any thread."""

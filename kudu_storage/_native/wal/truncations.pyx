@@ -4,14 +4,6 @@ V1  `count` rises with each cut, and what a reader finds after it rose is of the
 V2  since(n) names an index at or below all that stayed in cuts after the first n. (Of many at rising indexes the oldest are
     remembered as one: then it may be lower than it need be.)
 """
-from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free
-
-from kudu_storage._native.base.atomics cimport kudu_add, kudu_load, kudu_store
-from kudu_storage._native.base.posix cimport (
-    pthread_mutex_destroy, pthread_mutex_init, pthread_mutex_lock, pthread_mutex_unlock,
-)
-from kudu_storage._native.wal.page cimport CUTS_HELD
 
 
 cdef void truncations_retain(TruncationList* truncations) noexcept nogil:
@@ -24,7 +16,8 @@ cdef void truncations_release(TruncationList* truncations) noexcept nogil:
         free(truncations)
 
 
-cdef void truncations_add(TruncationList* truncations, int64_t stayed, bint replaced) noexcept nogil:
+cdef void truncations_add(TruncationList* truncations, int64_t stayed) noexcept nogil:
+    """Operations above `stayed` are void."""
     cdef int i
     pthread_mutex_lock(&truncations.mutex)
     while truncations.held and truncations.stayed[truncations.held - 1] >= stayed:
@@ -66,7 +59,7 @@ cdef class Truncations:
             count = kudu_load(self.counted)
             if not 0 < count - self.list.count < CUTS_HELD:     # The page has forgotten some (V2).
                 stayed, self.list.count = 0, count - 1
-            truncations_add(self.list, stayed, False)
+            truncations_add(self.list, stayed)
 
     @property
     def count(self):
@@ -74,7 +67,7 @@ cdef class Truncations:
         return kudu_load(&self.list.count)
 
     def add(self, int64_t stayed):
-        truncations_add(self.list, stayed, False)
+        truncations_add(self.list, stayed)
 
     def since(self, int64_t count):
         cdef int64_t now, stayed = INT64_MAX

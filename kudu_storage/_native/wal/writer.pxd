@@ -1,12 +1,5 @@
 """The writer of one log, for Python and for native code that encodes operations in the log's memory. See writer.pyx."""
-from cpython.ref cimport PyObject
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from kudu_storage._native.base.disk cimport Disk
-from kudu_storage._native.wal.batch cimport Batch, Epoch, Ids
-from kudu_storage._native.wal.truncations cimport Truncations
-from kudu_storage._native.wal.state cimport LogCore
 
 cdef class Append:
     cdef LogWriter writer

@@ -3,10 +3,6 @@
 Hooks that the subclass provides: _read() for operations that the log cache lacks, and _new_follower(). One thread at a
 time.
 """
-from cpython.buffer cimport PyBUF_SIMPLE, Py_buffer, PyBuffer_Release, PyObject_GetBuffer
-from libc.stdint cimport int64_t
-
-from collections import deque
 
 cdef enum:
     # So much is applied before the thread is free for another tablet, and the responses leave.

@@ -17,37 +17,6 @@ P6  A log can be read from several copies that overlap. Each supplies the operat
     and the COMMITs that are still missing.
 May not touch: files, sockets. One thread at a time.
 """
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport INT64_MAX, UINT64_MAX, int32_t, int64_t, uint8_t, uint64_t
-from libc.string cimport memset
-
-from kudu_storage._native.applying.applier cimport (
-    APPLIED, APPLY_CONTRADICTION, APPLY_INVALID, APPLY_MEMORY, APPLY_RESULT_COUNT, Applier, Counts,
-    WriteOperation,
-)
-from kudu_storage._native.applying.judge cimport ROW_DEAD, ROW_UNKNOWN
-from kudu_storage._native.applying.logged_writes cimport (
-    APPLY_NEEDS_SCHEMA, APPLY_TRANSACTION, LoggedWrites, is_in_timestamp_order,
-)
-from kudu_storage._native.applying.targets cimport RowStores
-from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
-from kudu_storage._native.memrowset.memrowset cimport MemRowSet
-from kudu_storage._native.rows.layout cimport Projection, RowLayout
-from kudu_storage._native.wal.entry cimport (
-    ENTRY_REPLICATE, OP_ALTER_SCHEMA, OP_PARTICIPANT, OP_WRITE, LogEntry, next_entry,
-)
-from kudu_storage._native.wal.named_stores cimport NamedStores, RowResult, next_row
-from kudu_storage._native.wal.row_results cimport OUTCOME_FAILED, OUTCOME_MUTATED
-from kudu_storage._native.wal.segment cimport BatchChunk
-from kudu_storage.replay.log._tally cimport LogTally, count_entry
-from kudu_storage.replay.log._window cimport PendingOp, PendingWindow, slot_of
-from kudu_storage.replay.log.rules cimport (
-    COMMIT_BUFFER, COMMIT_ORPHAN, COMMIT_OTHER_TERM, COMMIT_WITHOUT_REPLICATE, REPLICATE_APPEND,
-    REPLICATE_BELOW_APPLIED, REPLICATE_GAP, REPLICATE_OVER_COMMITTED, REPLICATE_REPLACE, CommitVerdict,
-)
-
-from kudu_storage.common.limits import PENDING_BYTES_MAX
-from kudu_storage.errors import InternalError
 
 # What `feed`, `resume` and `finish` return.
 cdef enum:

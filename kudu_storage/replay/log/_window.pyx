@@ -1,27 +1,62 @@
-"""The window of operations that wait for a COMMIT during replay. Declared in _window.pxd."""
-from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcpy, memset
+"""The pending operations of a replay, by index. Each waits for its own COMMIT or for that of an earlier one.
 
-from kudu_storage._native.encoding.cursor cimport Cursor, cursor_of
-from kudu_storage._native.wal.entry cimport ENTRY_REPLICATE, next_entry
-from kudu_storage.replay.log.rules cimport (
-    COMMIT_BUFFER, COMMIT_ORPHAN, REPLICATE_APPEND, REPLICATE_REPLACE, begins_anew, judge_commit, judge_replicate,
-)
+P1  They are those of the indexes first_pending .. next_index, one slot each, in a ring. Those before `ready_end` have their
+    COMMIT, and nothing before them waits: they can be applied.
+P2  A slot's bytes point into the chunk in hand, or were copied out at the chunk's end, or were left in the segment when
+    copies would exceed `bytes_max` (then they are read again when needed).
+What fits where is decided by rules.pyx. May not touch: files, rows. One thread at a time.
+"""
 
-from kudu_storage.errors import InternalError
+cdef enum:
+    REPLICATE_NO_MEMORY = -1    # beside ReplicateVerdict
+
+cdef struct PendingOp:
+    int64_t term
+    uint64_t timestamp
+    int64_t file_offset         # of its batch
+    int32_t segment
+    int32_t ordinal             # its place in the batch
+    int32_t op_type
+    uint8_t committed           # its COMMIT was read; `result` holds the outcome
+    uint8_t owns_request
+    uint8_t owns_result
+    uint8_t absent              # the request was left in the segment
+    uint8_t applied             # out of turn, at the log's end
+    int64_t first_ahead         # number of its first row among those found ahead; -1: they were not looked for
+    Slice request
+    Slice result
+
+
+cdef inline PendingOp* slot_of(PendingWindow window, int64_t index) noexcept nogil:
+    return &window.ring[(window.head + <size_t> (index - window.first_pending)) & window.mask]
 
 cdef enum:
     FIRST_CAPACITY = 256        # a power of two
 
 
-cdef object _bytes_of(Slice slice):
+cdef object _copy_of(Slice slice):
     return PyBytes_FromStringAndSize(<const char*> slice.data, <Py_ssize_t> slice.size)
 
 
 cdef class PendingWindow:
+    """The operations that replay has read and not yet applied.
+
+    Args:
+        bytes_max: of copies that are kept.
+    """
+    cdef PendingOp* ring                # slot of index i is ring[(head + i - first_pending) & mask]
+    cdef size_t mask
+    cdef size_t head
+    cdef int64_t first_index            # of the first REPLICATE; -1 before it
+    cdef int64_t first_pending
+    cdef int64_t ready_end
+    cdef int64_t next_index
+    cdef int64_t highest_buffered       # highest index with a COMMIT among those pending
+    cdef int64_t highest_orphan         # of the COMMITs whose operations are older than this log
+    cdef int64_t replaced               # operations that others took the place of
+    cdef size_t copied_bytes
+    cdef size_t bytes_max
+
     def __cinit__(self, size_t bytes_max):
         self.bytes_max = bytes_max
         self.mask = FIRST_CAPACITY - 1
@@ -38,6 +73,7 @@ cdef class PendingWindow:
             free(self.ring)
 
     cdef int add(self, const LogEntry* entry, int32_t segment, int64_t file_offset, int32_t ordinal) noexcept nogil:
+        """A REPLICATE, which lies at that place of the log: a ReplicateVerdict, or REPLICATE_NO_MEMORY."""
         cdef int verdict
         cdef PendingOp* op
         if begins_anew(entry.index, self.first_index, max(self.highest_orphan, self.highest_buffered)):
@@ -73,6 +109,7 @@ cdef class PendingWindow:
         self.next_index = first
 
     cdef CommitVerdict commit(self, const LogEntry* entry) noexcept nogil:
+        """A COMMIT."""
         cdef CommitVerdict verdict
         cdef PendingOp* op = NULL
         if self.ready_end <= entry.index < self.next_index:
@@ -91,6 +128,7 @@ cdef class PendingWindow:
         return verdict
 
     cdef void pop_front(self) noexcept nogil:
+        """The first one is applied."""
         self._release(slot_of(self, self.first_pending))
         self.head = (self.head + 1) & self.mask
         self.first_pending += 1
@@ -129,6 +167,7 @@ cdef class PendingWindow:
         return 0
 
     cdef int detach(self) noexcept nogil:
+        """At the chunk's end: nothing may point into it any more (P2). 0, or -1: out of memory."""
         cdef int64_t index
         cdef PendingOp* op
         for index in range(self.first_pending, self.next_index):
@@ -148,6 +187,7 @@ cdef class PendingWindow:
         return 0
 
     cdef int restore(self, PendingOp* op, BatchChunk chunk) except -1:
+        """An operation that was left in its segment, from its batch, which the caller keeps."""
         cdef Cursor cursor
         cdef LogEntry entry
         cdef int32_t ordinal
@@ -183,10 +223,10 @@ cdef class PendingWindow:
         found = []
         for index in range(self.first_pending, self.next_index):
             op = slot_of(self, index)
-            request = None if op.request.data == NULL else _bytes_of(op.request)
+            request = None if op.request.data == NULL else _copy_of(op.request)
             result = None
             if op.committed:
-                result = b"" if op.result.data == NULL else _bytes_of(op.result)
+                result = b"" if op.result.data == NULL else _copy_of(op.result)
             found.append((op.term, index, op.op_type, op.timestamp, request, result))
         return found
 

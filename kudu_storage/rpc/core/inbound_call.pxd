@@ -1,8 +1,4 @@
 """Inbound RPCs on a server, from the request frame to the response. See inbound_call.pyi."""
-cimport cython
-
-from kudu_storage.common.durations cimport Durations
-from kudu_storage.rpc.core.stream cimport Side
 
 
 cdef class Serving

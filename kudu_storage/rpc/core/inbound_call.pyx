@@ -1,24 +1,9 @@
-# cython: boundscheck=True, nonecheck=True
 """Inbound RPCs on a server, from the request frame to the response.
 
 The rules are rpc/server.V1 to rpc/server.V5, rpc/services.S1 and rpc/services.S2.
 
 Runs on one loop's thread.
 """
-cimport cython
-from cpython.buffer cimport PyObject_CheckBuffer
-from libc.math cimport INFINITY
-
-from kudu_storage._native.base.follow_ups cimport is_following_up
-from kudu_storage._native.base.loop_time cimport loop_time
-from kudu_storage._native.messages.rpc_frames cimport encode_responses, response_buffers, size_bytes
-from kudu_storage.common.durations cimport Durations
-from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
-
-from kudu_storage.errors import InternalError
-from kudu_storage.protos import message_class
-from kudu_storage.rpc.core.codes import RpcCode
-from kudu_storage.rpc.core import values
 
 cdef object OPEN = values.ServerState.OPEN, DRAINING = values.ServerState.DRAINING, CLOSED = values.ServerState.CLOSED
 cdef object LATER = values.LATER

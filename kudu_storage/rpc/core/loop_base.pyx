@@ -1,4 +1,3 @@
-# cython: boundscheck=True, nonecheck=True
 """The iterations, callbacks and timers of an asyncio event loop, for servers and for synchronous clients.
 
 E1  Callbacks run in asyncio's order: those that were ready, those of descriptors, then the timers that are due. One
@@ -11,21 +10,6 @@ It relies on these private parts of asyncio: a loop's _ready, _stopping, _closed
 generators, the fields of a Handle, and the selector's table of descriptors.
 Runs on one loop's thread.
 """
-cimport cython
-from cpython.contextvars cimport PyContext_CopyCurrent, PyContext_Enter, PyContext_Exit
-from cpython.exc cimport PyErr_CheckSignals, PyErr_SetFromErrno
-from cpython.pythread cimport PyThread_get_thread_ident
-from libc.errno cimport EINTR, errno
-from libc.math cimport ceil, isnan
-from libc.stdint cimport int64_t, uint32_t
-
-from kudu_storage._native.base.follow_ups cimport begin_callback, run_follow_ups
-from kudu_storage._native.base.loop_time cimport loop_time
-
-cdef object AsyncioHandle, asyncio_events, get_asyncgen_hooks, set_asyncgen_hooks
-from asyncio import Handle as AsyncioHandle
-from asyncio import events as asyncio_events
-from sys import get_asyncgen_hooks, set_asyncgen_hooks
 
 cdef extern from "Python.h":
     int Py_MakePendingCalls() except -1

@@ -1,25 +1,12 @@
-# cython: boundscheck=True, nonecheck=True
 """Outbound RPCs on a client, from the request to its outcome. Runs on one loop's thread.
 
 The rules are rpc/connection.C1 to rpc/connection.C6.
 """
-cimport cython
-from libc.math cimport isnan
-from libc.stdint cimport UINT32_MAX, int64_t, uint32_t
-
-from kudu_storage._native.messages.rpc_frames cimport request_buffers
-from kudu_storage.rpc.core.stream cimport Outgoing, Side, as_limit
-
-from collections import deque
-
-from kudu_storage.common.listing import listed_names
-from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.rpc.core.values import ClientState, Reply
 
 TICKS_PER_S = 256       # the resolution of deadlines
 
 cdef object CONNECTING = ClientState.CONNECTING, NEGOTIATING = ClientState.NEGOTIATING
-cdef object OPEN = ClientState.OPEN, CLOSING = ClientState.CLOSING
+cdef object CLIENT_OPEN = ClientState.OPEN, CLIENT_CLOSING = ClientState.CLOSING
 cdef object REPLY = Reply
 cdef object new_tuple = tuple.__new__       # a NamedTuple's own __new__ is written in Python
 
@@ -27,6 +14,9 @@ cdef object new_tuple = tuple.__new__       # a NamedTuple's own __new__ is writ
 @cython.final
 cdef class Call(Outgoing):
     """An outbound RPC in flight."""
+    cdef readonly object call_id, method, on_done
+    cdef readonly int64_t tick
+    cdef object connection
 
     _unlisted = ("buffers", "dropped", "ends_record", "size_bytes", "started", "tick")
 
@@ -46,6 +36,16 @@ cdef class Call(Outgoing):
 
 cdef class Calling(Side):
     """The native base of ClientConnection, which runs for each RPC. See outbound_call.pyi."""
+    cdef public dict _calls
+    cdef public Py_ssize_t _early_bytes
+    cdef readonly object _early, _room_waiters
+    cdef readonly TimerWheel _deadlines
+    cdef public object on_next_call
+    cdef Py_ssize_t calls_max, queue_bytes_max
+    cdef int64_t next_call_id
+    cdef int64_t call_id_end        # ids start again before it; never below calls_max
+    cdef bint was_concurrent        # The last call began while another was in flight.
+    cdef bint has_wrapped           # call ids were used up once
 
     def __init__(self, options, loop, call_id_end):
         Side.__init__(self, loop, options.frame_bytes_max)
@@ -67,16 +67,17 @@ cdef class Calling(Side):
     @property
     def is_usable(self):
         """Whether a new call has a chance: it is open, or about to be."""
-        return self.state is OPEN or self.state is NEGOTIATING or self.state is CONNECTING
+        return self.state is CLIENT_OPEN or self.state is NEGOTIATING or self.state is CONNECTING
 
     def start_call(self, method, message, on_done, *, sidecars=(), timeout_s=None, required_flags=(), request_id=b""):
         """Send a request; `on_done` gets the Reply or the error. Buffers must not change until then."""
         return self.start(method, message, on_done, timeout_s, sidecars, required_flags, request_id)
 
     cdef Call start(self, method, message, on_done, timeout_s, sidecars=(), required_flags=(), request_id=b""):
+        """start_call() for native callers."""
         cdef double seconds = 0
         cdef uint32_t timeout_ms = 0
-        if self.state is not OPEN and not self.is_usable:
+        if self.state is not CLIENT_OPEN and not self.is_usable:
             raise self._why_unusable()
         if timeout_s is not None:
             seconds = timeout_s
@@ -96,7 +97,7 @@ cdef class Calling(Side):
         self.advance_call_id()
         # By the clock of the loop's timers, which is not the kernel's while a test has frozen time.monotonic().
         call.tick = -1 if timeout_s is None else self._deadlines.add(call.call_id, self._loop.time() + seconds)
-        if self.state is OPEN:
+        if self.state is CLIENT_OPEN:
             if self.on_next_call is not None:
                 notify, self.on_next_call = self.on_next_call, None
                 notify()
@@ -126,7 +127,7 @@ cdef class Calling(Side):
     cdef bint take_next(self) except -1:
         if not self._reader.has_frame():
             return False
-        cdef tuple response = self._reader.next_response() if self.state is OPEN else None
+        cdef tuple response = self._reader.next_response() if self.state is CLIENT_OPEN else None
         if response is None:
             return Side.take_next(self)
         self.on_outcome(response[0], new_tuple(REPLY, response[1]))
@@ -146,7 +147,7 @@ cdef class Calling(Side):
         if not call.started:
             call.dropped = True
         self.complete(call, outcome)
-        if self._room_waiters or self.state is CLOSING:
+        if self._room_waiters or self.state is CLIENT_CLOSING:
             self._call_gone()
         return 0
 

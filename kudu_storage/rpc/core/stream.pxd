@@ -1,8 +1,4 @@
 """The bytes of a connection, between its socket and its frames. See stream.pyx."""
-from kudu_storage._native.messages.rpc_frames cimport FrameReader
-
-# A limit from the options, which may be any large number.
-cdef Py_ssize_t as_limit(number) except? -1
 
 
 cdef class Outgoing:

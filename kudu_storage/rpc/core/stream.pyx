@@ -1,25 +1,8 @@
-# cython: boundscheck=True, nonecheck=True
 """The bytes of a connection, between its socket and its frames. The rules are rpc/link.L1 to rpc/link.L4.
 
 A Stream and a Side call each other in C. Any other link or owner (TLS) is called by the protocols of rpc/link.py.
 Runs on one loop's thread.
 """
-from cpython.buffer cimport PyBUF_WRITABLE, PyBuffer_IsContiguous, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from cpython.memoryview cimport PyMemoryView_FromObject, PyMemoryView_GET_BUFFER
-from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.errno cimport EAGAIN, EINTR, errno
-from libc.string cimport memset
-from posix.uio cimport iovec
-
-from kudu_storage._native.base.follow_ups cimport begin_callback, follow_up, follow_up_first, run_follow_ups
-from kudu_storage._native.base.loop_time cimport loop_time, own_time
-from kudu_storage._native.messages.rpc_frames cimport FrameReader
-
-import os
-
-from kudu_storage.common.limits import RPC_NEGOTIATION_FRAME_BYTES_MAX
-from kudu_storage.errors import RpcError
 
 cdef extern from "<sys/socket.h>" nogil:
     enum:
@@ -43,6 +26,7 @@ cdef enum:
 
 
 cdef Py_ssize_t as_limit(number) except? -1:
+    """A limit from the options, which may be any large number."""
     return int(number) if number < PY_SSIZE_T_MAX else PY_SSIZE_T_MAX
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.row_files.moments import moment, signs
+from kudu_storage._native.row_files.moments import date_signs, moment
 
 EPOCH = datetime.datetime(1970, 1, 1)
 DAY = datetime.timedelta(days=1)
@@ -68,7 +68,7 @@ def test_two_digit_years_use_the_given_century() -> None:
     ("31/12/26", 256 + 64), ("31.12.26", 256 + 16), ("01.02.26", 256 + 128),
     ("2026-01-02", 0), ("20260102", 0), ("1 Feb 2026", 0), ("x", 0)])
 def test_a_date_gives_evidence_of_its_field_order(text: str, sign: int) -> None:
-    assert signs(text.encode()) == sign
+    assert date_signs(text.encode()) == sign
 
 
 @given(st.datetimes(), st.sampled_from(["T", " "]))

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from support.files import cfiles
 
 from kudu_storage._native.cfile import bitshuffle
+from kudu_storage._native.cfile.bitshuffle import decode_bitshuffle, encode_bitshuffle
 from kudu_storage.errors import BadFormat
 
 WIDTHS = [1, 2, 4, 8, 16]
@@ -36,7 +37,7 @@ def elements(width: int, count: int, seed: int = 1) -> bytes:
 @pytest.mark.sampled
 def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int) -> None:
     data = elements(width, count)
-    block = bitshuffle.encode(data, width, 77)
+    block = encode_bitshuffle(data, width, 77)
     assert cfiles.shuffled(block) == ([data[i:i + width] for i in range(0, len(data), width)], 77)
 
 
@@ -45,7 +46,7 @@ def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int
 @pytest.mark.parametrize("count", [0, 1, 8, 100, 8192, 20_003])
 def test_bitshuffle_round_trips(engine: str, width: int, count: int) -> None:
     data = elements(width, count, seed=count)
-    assert bitshuffle.decode(bitshuffle.encode(data, width)) == data
+    assert decode_bitshuffle(encode_bitshuffle(data, width)) == data
 
 
 @pytest.mark.parametrize("width", WIDTHS)
@@ -54,7 +55,7 @@ def test_engines_write_the_same_bytes(width: int) -> None:
     blocks = set()
     for name in bitshuffle.engines():
         before = bitshuffle.use_engine(name)
-        blocks.add(bitshuffle.encode(data, width))
+        blocks.add(encode_bitshuffle(data, width))
         bitshuffle.use_engine(before)
     assert len(blocks) == 1
 
@@ -63,44 +64,44 @@ def test_engines_write_the_same_bytes(width: int) -> None:
 def test_any_range_can_be_read(width: int, first: int, count: int) -> None:
     data = elements(width, 5000)
     count = min(count, 5000 - first)
-    block = bitshuffle.encode(data, width)
-    assert bitshuffle.decode(block, first, count) == data[first * width:(first + count) * width]
+    block = encode_bitshuffle(data, width)
+    assert decode_bitshuffle(block, first, count) == data[first * width:(first + count) * width]
 
 
 def test_a_range_outside_is_refused() -> None:
-    block = bitshuffle.encode(bytes(40), 4)
+    block = encode_bitshuffle(bytes(40), 4)
     for first, count in [(0, 11), (11, 0), (10, 1), (2**40, 1)]:
         with pytest.raises(BadFormat):
-            bitshuffle.decode(block, first, count)
+            decode_bitshuffle(block, first, count)
 
 
 def test_cut_blocks_are_refused_at_every_length() -> None:
-    block = bitshuffle.encode(elements(4, 300), 4)
+    block = encode_bitshuffle(elements(4, 300), 4)
     for length in range(len(block)):
         with pytest.raises(BadFormat):
-            bitshuffle.decode(block[:length])
+            decode_bitshuffle(block[:length])
 
 
 @pytest.mark.parametrize("field", range(5))
 @pytest.mark.parametrize("value", [0, 3, 2**31, 2**32 - 1])
 def test_a_header_that_lies_is_refused_or_harmless(field: int, value: int) -> None:
     data = elements(4, 300)
-    block = bytearray(bitshuffle.encode(data, 4))
+    block = bytearray(encode_bitshuffle(data, 4))
     block[4 * field:4 * field + 4] = value.to_bytes(4, "little")
     if field == 0:      # the ordinal is the reader's business
-        assert bitshuffle.decode(block) == data
+        assert decode_bitshuffle(block) == data
     else:
         with pytest.raises(BadFormat):
-            bitshuffle.decode(block)
+            decode_bitshuffle(block)
 
 
 @pytest.mark.parametrize("width", WIDTHS)
 def test_single_elements_are_read_from_the_bit_rows(width: int) -> None:
     count = 8192 // width + 21
     data = random.Random(width).randbytes(count * width)
-    block = bitshuffle.encode(data, width)
+    block = encode_bitshuffle(data, width)
     for first in (*range(9), *range(count - 30, count - 2)):
-        assert bitshuffle.decode(block, first, 3) == data[first * width:(first + 3) * width]
+        assert decode_bitshuffle(block, first, 3) == data[first * width:(first + 3) * width]
 
 
 def one_chunk(compressed: bytes, size: int) -> bytes:
@@ -116,7 +117,7 @@ def test_chunks_decompress_as_with_liblz4(mode: str) -> None:
                         for length in (4, 15, 16, 17, 19, 32, 33, 274, 300))
         rows += bytes(-len(rows) % 8)
         block = one_chunk(lz4.block.compress(rows, mode=mode, store_size=False), len(rows))
-        assert bitshuffle.decode(block) == b"".join(cfiles.shuffled(block)[0])
+        assert decode_bitshuffle(block) == b"".join(cfiles.shuffled(block)[0])
 
 
 @pytest.mark.parametrize("compressed", [
@@ -125,6 +126,6 @@ def test_chunks_decompress_as_with_liblz4(mode: str) -> None:
 ], ids=["short", "long", "cut literals", "cut length", "cut offset", "offset 0", "offset before the start",
         "long match", "cut match length", "no last literals"])
 def test_a_chunk_that_is_not_valid_lz4_of_its_size_is_refused(compressed: bytes) -> None:
-    assert len(bitshuffle.decode(one_chunk(b"\x13a\1\0\0", 8))) == 8
+    assert len(decode_bitshuffle(one_chunk(b"\x13a\1\0\0", 8))) == 8
     with pytest.raises(BadFormat, match="does not decompress"):
-        bitshuffle.decode(one_chunk(compressed, 8))
+        decode_bitshuffle(one_chunk(compressed, 8))

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from support.files import cfiles
 
 from kudu_storage._native.cfile import binary_block, bloom, rle
+from kudu_storage._native.cfile.rle import decode_rle, encode_rle
 from kudu_storage.errors import BadFormat
 
 STRINGS = st.lists(st.binary(max_size=40), max_size=120)
@@ -25,15 +26,15 @@ def with_runs(values: st.SearchStrategy[int]) -> st.SearchStrategy[list[int]]:
 def test_runs_round_trip_and_the_twin_reads_them(width: int, data: st.DataObject) -> None:
     values = data.draw(with_runs(st.sampled_from([0, 1, 2**width - 1]) | st.integers(0, 2**width - 1)))
     skip = data.draw(st.integers(0, len(values)))
-    packed = rle.encode(values, width)
+    packed = encode_rle(values, width)
     assert cfiles.runs(packed, width, len(values)) == values
     expected = b"".join(value.to_bytes(max(1, width // 8), "little") for value in values[skip:])
-    assert rle.decode(packed, width, len(values) - skip, skip) == expected
+    assert decode_rle(packed, width, len(values) - skip, skip) == expected
 
 
 @given(with_runs(st.integers(0, 1)), st.integers(0, 70))
 def test_bits_land_where_they_belong(values: list[int], at: int) -> None:
-    bitmap, ones = rle.decode_bits(rle.encode(values, 1), len(values), at)
+    bitmap, ones = rle.decode_bits(encode_rle(values, 1), len(values), at)
     assert ones == sum(values)
     assert [bitmap[i // 8] >> i % 8 & 1 for i in range(at, at + len(values))] == values
     assert not any(bitmap[i // 8] >> i % 8 & 1 for i in range(at))
@@ -41,21 +42,21 @@ def test_bits_land_where_they_belong(values: list[int], at: int) -> None:
 
 def test_a_literal_run_longer_than_one_header_allows_is_split() -> None:
     values = [i & 1 for i in range(63 * 8 * 3 + 5)]
-    assert cfiles.runs(rle.encode(values, 1), 1, len(values)) == values
+    assert cfiles.runs(encode_rle(values, 1), 1, len(values)) == values
 
 
 @pytest.mark.parametrize("width", [1, 8, 16, 32, 64])
 def test_runs_that_end_too_early_are_refused(width: int) -> None:
-    packed = rle.encode(range(100) if width > 1 else [0, 1] * 50, width)
+    packed = encode_rle(range(100) if width > 1 else [0, 1] * 50, width)
     for length in range(len(packed)):
         with pytest.raises(BadFormat):
-            rle.decode(packed[:length], width, 100)
+            decode_rle(packed[:length], width, 100)
 
 
 @pytest.mark.parametrize("empty", [b"\x00\x00", b"\x01"])
 def test_an_empty_run_is_refused(empty: bytes) -> None:
     with pytest.raises(BadFormat):
-        rle.decode(empty * 10, 1, 1)
+        decode_rle(empty * 10, 1, 1)
 
 
 @given(STRINGS)

@@ -1,1 +1,0 @@
-"""This module has no names for Python; key_order.pxd declares what it offers."""

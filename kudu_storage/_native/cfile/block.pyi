@@ -1,1 +1,0 @@
-# Decoding for other native modules; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# Block encoding for other native modules; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# Index nodes for other native modules; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# Lookups for other native modules; nothing is visible from Python.

@@ -1,0 +1,20 @@
+"""This package's extension module. The files that it includes share one namespace, with these imports."""
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.tuple cimport PyTuple_Check, PyTuple_GET_ITEM, PyTuple_GET_SIZE
+from libc.stddef cimport size_t
+from libc.stdint cimport UINT32_MAX, int64_t, uint32_t, uint64_t, uint8_t
+from libc.stdlib cimport free, realloc
+
+from kudu_storage._native.encoding.canonical_field cimport read_usual_field
+from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of, read_field
+from kudu_storage._native.encoding.protobuf_writer cimport put_bytes, put_fixed64, put_varint, varint_size
+from kudu_storage._native.wal._extension cimport (
+    ENTRY_HEADER_BYTES, ENTRY_REPLICATE, OP_CHANGE_CONFIG, OP_NO_OP, BatchChunk, BatchRef, CachedBatch, LogEntry,
+    next_entry,
+)
+
+from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument
+
+include "consensus_fields.pyx"
+include "consensus_ops.pyx"

@@ -1,1 +1,0 @@
-# Native callers only: see arrow_plans.pxd.

@@ -1,1 +1,0 @@
-# Write requests, for other native modules; nothing is visible from Python.

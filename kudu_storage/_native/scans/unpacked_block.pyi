@@ -1,1 +1,0 @@
-# Blocks for other native modules; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# The next segment ahead of need, for core; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# The writing half of a log, for writer; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# What a log's group-commit leader does with the disk, for core; nothing is visible from Python.

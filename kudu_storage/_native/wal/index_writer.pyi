@@ -1,1 +1,0 @@
-# Writing the dense index, for core; nothing is visible from Python.

@@ -1,1 +1,0 @@
-# Segment files, for groups and ahead; nothing is visible from Python.
