@@ -8,6 +8,8 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage.former_names import keep_importable
+
 if TYPE_CHECKING:
     from kudu_servers.local.cluster import LocalCluster
     from kudu_servers.master.server import Master
@@ -17,6 +19,8 @@ __all__ = ["LocalCluster", "Master", "TabletServer"]
 
 _LAZY = {"LocalCluster": "kudu_servers.local.cluster", "Master": "kudu_servers.master.server",
          "TabletServer": "kudu_servers.tserver.server"}
+
+keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

@@ -101,7 +101,7 @@ def keeps_former_module(cls: _Class) -> _Class:
 
 
 def keep_importable(package: str) -> None:
-    """Let the former modules of a top-level package be imported.
+    """Let the former modules and the included Cython files of a top-level package be imported.
 
     Each package calls this for itself, so a project that has its own package named `consensus` is left alone.
     """

@@ -1,8 +1,9 @@
 """The Cython code for formats and rows. It knows neither tablets nor peers, and holds no policy.
 
 Native code that does know them, such as Raft's fast path, lies beside its Python code. The packages here form six
-layers (docs/architecture.md): a module cimports from its own package and from lower layers. Every read of outside
-bytes goes through a checked cursor (`encoding/cursor.pxd`). Functions marked `nogil` never call Python.
+layers (docs/architecture.md): each is one extension module, `_extension.pyx`, which includes the package's files and
+cimports from lower layers. Every read of outside bytes goes through a checked cursor (`encoding/cursor.pxd`).
+Functions marked `nogil` never call Python.
 """
 from __future__ import annotations
 

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from tidy.native_modules import EXTENSIONS
 
 import kudu_storage
 from sim.mutations import MUTATIONS, Mutation
@@ -86,24 +87,27 @@ def mutated(bug: Mutation | list[Mutation], into: Path) -> None:
     for path, text in texts.items():
         (into / path).write_text(text)
         Path(cache_from_source(into / path)).unlink(missing_ok=True)
-    for mutation in mutations:
-        if mutation.path.endswith(".pyx"):
-            _build(mutation, into)
+    if modules := [name for name, files in EXTENSIONS.items() if any(ROOT / path in files for path in texts)]:
+        _build(modules, into, mutations[0].what)
 
 
-def _build(mutation: Mutation, into: Path) -> None:
-    """The one module whose source is there."""
+def _build(modules: list[str], into: Path, what: str) -> None:
+    """Build only these extension modules: the others' sources are not copied."""
     for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE", "NOTICE"):
         shutil.copy(ROOT / name, into / name)
     for pattern in ("kudu_storage/**/*.pxd", "kudu_storage/**/*.h", "consensus/**/*.pxd", "kudu_servers/**/*.pxd"):
         for source in ROOT.glob(pattern):
             shutil.copy(source, into / source.relative_to(ROOT))
-    for built in (into / mutation.path).parent.glob(Path(mutation.path).stem + ".*.so"):
-        built.unlink()
+    for module in modules:
+        for source in EXTENSIONS[module]:
+            if not (target := into / source.relative_to(ROOT)).exists():
+                shutil.copy(source, target)
+        for built in into.glob(f"{module.replace('.', '/')}.*.so"):
+            built.unlink()
     done = subprocess.run([sys.executable, "setup.py", "-q", "build_ext", "--inplace"], cwd=into, capture_output=True,
                           text=True, timeout=TIMEOUT_S)
     if done.returncode:
-        raise BadMutation(f"{mutation.what}: {done.stderr[-2000:]}")
+        raise BadMutation(f"{what}: {done.stderr[-2000:]}")
 
 
 def _run(into: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:

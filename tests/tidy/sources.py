@@ -7,6 +7,9 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from tidy.cython_names import bindings
+from tidy.native_modules import EXTENSIONS
+
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("kudu_storage", "consensus", "kudu_servers")        # Each imports only those before it.
 GENERATED_STUB = ROOT / "kudu_storage/protos/pb.pyi"       # A build writes it, so a fresh clone does not have it.
@@ -64,4 +67,11 @@ def _of_cython(text: str) -> Iterator[tuple[str, str]]:
     for module, listed in _CYTHON_IMPORT.findall(code):
         assert not module.startswith("."), "imports are absolute"
         for name in (item.split()[0] for item in listed.strip("()").split(",") if item.strip()):
-            yield (module, f"{module}.{name}") if module else (name, name)
+            yield (_declared_in(module).get(name, module), f"{module}.{name}") if module else (name, name)
+
+
+@functools.cache
+def _declared_in(module: str) -> dict[str, str]:
+    """Return the file that declares each name which can be cimported from an extension module."""
+    return {name: module_of(path) for path in EXTENSIONS.get(module, []) if path.suffix == ".pxd"
+            for name, origin in bindings(path.read_text()) if origin is None}

@@ -8,11 +8,12 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
+from tidy.native_modules import EXTENSIONS
 from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of
 
 PAGE = (ROOT / "docs/architecture.md").read_text()
 # The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
-OPEN_TO_ALL = ("errors", "former_names", "common", "process", "protos", "schema")
+OPEN_TO_ALL = ("errors", "included_files", "former_names", "common", "process", "protos", "schema")
 FRONT = ""      # a package's own __init__.py and __main__.py
 # Each subpackage and the sibling packages that it may import.
 ARROWS = {
@@ -204,8 +205,11 @@ def test_native_modules_import_from_lower_layers() -> None:
 def test_no_module_imports_what_imports_it() -> None:
     """Not even within a function, which only hides the cycle. What both need belongs into a module below both."""
     graph: dict[str, set[str]] = defaultdict(set)
+    built_into = {module_of(path): extension for extension, files in EXTENSIONS.items() for path in files}
     for path in SOURCES:
-        graph[module_of(path)] |= ours_of(path, for_annotations=False)
+        module = module_of(path)
+        graph[built_into.get(module, module)] |= {built_into.get(name, name)
+                                                  for name in ours_of(path, for_annotations=False)}
     require_no_cycle(graph)
 
 

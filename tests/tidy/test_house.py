@@ -33,10 +33,6 @@ def test_values_open_no_files() -> None:
     assert not [name_of(path) for path in values if "open" in called_in(path)]
 
 
-def test_each_native_module_has_a_stub() -> None:
-    assert not [name_of(path) for path in SOURCES if path.suffix == ".pyx" and not path.with_suffix(".pyi").exists()]
-
-
 def test_each_native_function_says_how_it_fails() -> None:
     silent = [f"{name_of(path)}: {match[0].strip()}" for path in SOURCES if path.suffix in {".pyx", ".pxd"}
               for match in re.finditer(FUNCTION, re.sub(r"#.*", "", path.read_text()), re.MULTILINE)

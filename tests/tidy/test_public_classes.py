@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from tidy.native_modules import EXTENSIONS
 from tidy.sources import MODULES, ROOT, syntax_of
 
 import kudu_storage.client as kudu
@@ -35,8 +36,9 @@ def definitions_of(cls: type) -> Iterator[ast.ClassDef]:
     """The source of the class and of its bases in this project. For a native class that is its stub."""
     for base in cls.__mro__:
         if (path := MODULES.get(base.__module__)) is not None:
-            module = syntax_of(path if path.suffix == ".py" else path.with_suffix(".pyi"))
-            yield from (node for node in module.body if isinstance(node, ast.ClassDef) and node.name == base.__name__)
+            files = {file.with_suffix(".pyi") for file in EXTENSIONS.get(base.__module__, [])} or {path}
+            yield from (node for file in files if file.exists() for node in syntax_of(file).body
+                        if isinstance(node, ast.ClassDef) and node.name == base.__name__)
 
 
 def assigned_by(statement: ast.AST, *, to_self: bool) -> set[str]:

@@ -4,7 +4,6 @@ from cpython.buffer cimport Py_buffer, PyBUF_SIMPLE, PyBuffer_Release, PyObject_
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_CheckExact
-from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
@@ -18,6 +17,7 @@ from kudu_storage._native.base.byte_buffer cimport (
     buffer_append, buffer_append_byte, buffer_append_varint, buffer_free, buffer_room,
 )
 from kudu_storage._native.base.key_prefix cimport key_prefix, swap_bytes
+from kudu_storage._native.base.tuples cimport new_row_tuple
 from kudu_storage._native.columns._extension cimport (
     FAULT_FRACTION, FAULT_INDEX, FAULT_INEXACT, FAULT_MEMORY, FAULT_NAN, FAULT_NONE, FAULT_NULL, FAULT_RANGE,
     FAULT_TOO_LARGE, FAULT_TOO_LONG, FAULT_UNREADABLE, KIND_BINARY, KIND_FIXED, ColumnBlock, ColumnBuffers, Conversion,

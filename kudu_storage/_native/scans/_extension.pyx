@@ -4,7 +4,6 @@ from cpython.buffer cimport Py_buffer, PyBUF_SIMPLE, PyBuffer_Release, PyObject_
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.exc cimport PyErr_CheckSignals
 from cpython.long cimport PyLong_CheckExact
-from cpython.object cimport PyTypeObject
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_SET_ITEM
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -19,6 +18,7 @@ from kudu_storage._native.base.byte_buffer cimport (
     ByteBuffer, buffer_append, buffer_append_byte, buffer_append_varint, buffer_free, buffer_reserve,
 )
 from kudu_storage._native.base.loop_time cimport loop_time, own_time
+from kudu_storage._native.base.tuples cimport new_row_tuple
 from kudu_storage._native.cfile._extension cimport (
     BLOCK_PADDING_BYTES, DICT_CODES, ENCODING_BIT_SHUFFLE, ENCODING_PREFIX, FAIL_FORMAT, ZONE_HAS_NAN, ZONE_HAS_NULL,
     ZONE_HAS_VALUE, ZONE_HIGH_IS_PREFIX, BlockDecoder, BlockPointer, BloomBits, Dictionary, FlatIndex, Zone, ZoneMap,

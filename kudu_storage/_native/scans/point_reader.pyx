@@ -9,8 +9,6 @@
 
 cdef extern from "Python.h":
     long long PyLong_AsLongLongAndOverflow(object number, int* overflow) except? -1
-    object PyType_GenericAlloc(PyTypeObject* type, Py_ssize_t items)
-    void PyObject_GC_UnTrack(object tracked)
 
 cdef enum:
     KEYS_A_TURN = 256               # of get_many(), between two offers of the GIL; and of one find()

@@ -28,7 +28,7 @@ def test_each_former_name_imports_the_current_module_itself() -> None:
     modules = {name: importlib.import_module(name) for name in MOVED}
     assert not [name for name, module in modules.items()
                 if module.__name__ == name or sys.modules[module.__name__] is not module]
-    assert {name: modules[name].__name__ for name in CURRENT_NAMES} == CURRENT_NAMES
+    assert not [name for name, current in CURRENT_NAMES.items() if modules[name] is not sys.modules[current]]
 
 
 def test_a_former_name_may_be_the_first_import(tmp_path: Path) -> None:

@@ -4,12 +4,10 @@ from __future__ import annotations
 import copy
 import importlib
 import pickle
-from pathlib import Path
 
 import pytest
+from tidy.native_modules import EXTENSIONS
 
-import consensus
-import kudu_storage
 from kudu_storage import Log
 from kudu_storage._native.wal.operations import operations
 
@@ -36,11 +34,14 @@ def test_entries_and_operations_are_copied_whole(copied, tmp_path):
     assert [bytes(entry) for entry in copies] == PAYLOADS * 3
 
 
+def test_pickles_keep_the_names_that_earlier_releases_accept():
+    for module, name in (("applying.commit_writer", "FailedRow"), ("columns.block", "restored"),
+                         ("wal.entries", "_copied_entry")):
+        reference = f"ckudu_storage._native.{module}\n{name}\n".encode()
+        assert pickle.dumps(pickle.loads(reference + b"."), 0).startswith(reference)
+
+
 def test_only_classes_without_pointers_are_pickled_by_cython():
-    found = set()
-    for package in (kudu_storage, consensus):
-        root = Path(package.__file__).parent
-        for path in root.rglob("[!_]*.so"):
-            module = importlib.import_module(".".join(path.relative_to(root.parent).parts).partition(".cpython")[0])
-            found |= {name.removeprefix("__pyx_unpickle_") for name in vars(module) if "__pyx_unpickle_" in name}
+    found = {name.removeprefix("__pyx_unpickle_") for module in EXTENSIONS
+             for name in vars(importlib.import_module(module)) if "__pyx_unpickle_" in name}
     assert found - {"Enum"} == {"Durations", "Operation"}
