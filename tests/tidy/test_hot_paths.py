@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import datetime
 import gc
 import random
@@ -17,7 +18,7 @@ from typing import NamedTuple
 import pyarrow
 import pytest
 from sim.cluster.kernel import kernel
-from support.replicas.replica_group import Group
+from support.replicas.replica_group import TIMING, Group
 from support.waiting import in_loop
 
 from kudu_storage import Log, Tablet, schema_of
@@ -44,7 +45,8 @@ RECORDED = {
     # A miss is one read. The simulated page cache lacks a quarter of the pages, which take a second.
     "read after a cache miss": Counts(263, 84),
     "cache miss": Counts(964, 240),
-    "replicated write": Counts(60860, 7092),
+    "replicated write": Counts(50032, 6907),
+    "heartbeat interval with one write": Counts(182730, 5014),
     "row": Counts(5830, 129),
     "cells of a client's row": Counts(54, 0),
     "frame": Counts(90, 2),
@@ -128,13 +130,19 @@ def test_a_read_of_recent_entries_after_a_cache_miss(log):
 
 @in_loop
 async def test_a_replicated_write(tmp_path):
-    async with Group(tmp_path, wire=True) as group:
+    """The writes fall between two heartbeats, whose number would otherwise depend on the tests before this one."""
+    timing = dataclasses.replace(TIMING, heartbeat_us=1_000_000, election_timeout_us=3_000_000)
+    async with Group(tmp_path, wire=True, timing=timing) as group:
         leader = await group.leader()
         await leader.submit(b"first")
         await group.level()
         with as_recorded("replicated write"):
             for _ in range(OPERATIONS // 4):
                 await leader.submit(b"value")
+        with as_recorded("heartbeat interval with one write"):      # The replicas compare their outcomes once in each.
+            for _ in range(32):
+                await leader.submit(b"value")
+                await asyncio.sleep(1)
 
 
 def test_a_row_of_all_types(tmp_path):
