@@ -108,7 +108,7 @@ class LogReading(LogLookup):
         if found:
             missing = f"operation {index} is" if found == index + 1 else f"operations {index} to {found - 1} are"
             return MissingOperations(f"{missing} missing from the log, before operation {found}", **place)
-        scanner = segment.scanner(offset, whole=True)
+        scanner = segment.scanner(offset, whole=extent.is_active)
         if scanner.next_chunk(1) is not None:
             return Truncated("an entry reaches past the segment's end, or changed while it was read", **place)
         return segment.error_of(scanner) or MissingOperations(

@@ -83,7 +83,7 @@ cdef class Extent:
     cdef int64_t sequence
     cdef int64_t first_offset
     cdef size_t skipped_bytes       # of the first batch, which belong to the previous extent
-    cdef bint is_active             # `last` and `end_offset` follow the writer
+    cdef readonly bint is_active    # `last` and `end_offset` follow the writer
     cdef int codec
     cdef int64_t header_bytes
     cdef AesKey key
@@ -111,6 +111,7 @@ cdef class Extent:
     def __cinit__(self, segment, int64_t first, int64_t last, int64_t first_offset, size_t skipped_bytes, *,
                   bint is_active, bint keeps_descriptor, bytes fingerprint not None):
         cdef FileCipher cipher = segment.cipher
+        cdef struct_stat status
         if not 0 <= first <= last or first_offset < 0 or len(fingerprint) > FINGERPRINT_BYTES_MAX:
             raise InvalidArgument(f"operations {first} to {last} at offset {first_offset} are not a valid extent")
         self.segment, self.sequence, self.path = segment, segment.name_sequence, os.fsencode(segment.path)
@@ -126,29 +127,32 @@ cdef class Extent:
             raise MemoryError()
         self.descriptor = SegmentDescriptor.__new__(SegmentDescriptor)
         self.descriptor.fd, segment.fd = segment.fd, -1
-        _identify_file(self.descriptor.fd, self.has_footer, self.identity)
+        if fstat(self.descriptor.fd, &status) == 0:
+            _identify_file(&status, self.has_footer, self.identity)
 
     def __dealloc__(self):
         free(self.marks)
 
-    cdef SegmentDescriptor open(self):
-        """Return None if the file cannot be opened, or is no longer the same."""
+    cdef SegmentDescriptor open(self, bint checks_path):
+        """Return None if the file cannot be opened, or is no longer the same.
+
+        A kept descriptor outlives the file's deletion or replacement, which only `checks_path` reveals.
+        """
         cdef SegmentDescriptor opened = self.descriptor
-        cdef int64_t identity[5]
+        cdef const char* path = PyBytes_AS_STRING(self.path)
+        cdef struct_stat status
         cdef uint8_t found[FINGERPRINT_BYTES_MAX]
         cdef bint is_same
         if opened is not None:
             if not self.keeps_descriptor:
                 self.descriptor = None
-            return opened
-        cdef const char* path = PyBytes_AS_STRING(self.path)
+            return opened if not checks_path or stat(path, &status) == 0 and _is_file_of(self, &status) else None
         cdef const char* expected = PyBytes_AS_STRING(self.fingerprint)
         cdef Py_ssize_t size = len(self.fingerprint)
         opened = SegmentDescriptor.__new__(SegmentDescriptor)
         with nogil:
             opened.fd = open_file(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
-            is_same = opened.fd >= 0 and _identify_file(opened.fd, self.has_footer, identity) \
-                and memcmp(identity, self.identity, sizeof(identity)) == 0 \
+            is_same = opened.fd >= 0 and fstat(opened.fd, &status) == 0 and _is_file_of(self, &status) \
                 and pread(opened.fd, found, <size_t> size, <off_t> self.fingerprint_offset) == size \
                 and memcmp(found, expected, <size_t> size) == 0
         return opened if is_same else None
@@ -187,15 +191,17 @@ cdef class Extent:
         return chunk
 
 
-cdef bint _identify_file(int fd, bint is_final, int64_t* identity) noexcept nogil:
-    cdef struct_stat status
-    if fstat(fd, &status) < 0:
-        return False
+cdef void _identify_file(const struct_stat* status, bint is_final, int64_t* identity) noexcept nogil:
     identity[0], identity[1] = <int64_t> status.st_dev, <int64_t> status.st_ino
     identity[2] = identity[3] = identity[4] = 0
     if is_final:
         identity[2], identity[3], identity[4] = status.st_size, status.st_mtim.tv_sec, status.st_mtim.tv_nsec
-    return True
+
+
+cdef bint _is_file_of(Extent extent, const struct_stat* status) noexcept nogil:
+    cdef int64_t identity[5]
+    _identify_file(status, extent.has_footer, identity)
+    return memcmp(identity, extent.identity, sizeof(identity)) == 0
 
 
 # -- the sparse index --------------------------------------------------------------------------------------------------

@@ -9,6 +9,8 @@ Python runs only to open an extent, to read the log index and to describe an err
  L3  The process keeps at most EXTENTS_MAX extents, no more than a quarter of its limit on descriptors, and MARKS_BYTES_MAX of
      their indexes. The least recently used go first.
  L4  The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
+ L5  A reader enters a kept extent only if the segment's path still names the same file. find() spares a closed segment that
+     check, which costs as much as its read.
 """
 
 cdef enum:
@@ -132,7 +134,7 @@ cdef class LogLookup:
         if cached is not None:
             cursor = cursor_of(cached.batch.bytes + ENTRY_HEADER_BYTES, cached.batch.body_bytes)
         else:
-            descriptor = extent.open()
+            descriptor = extent.open(not extent.has_footer)
             if descriptor is not None:
                 chunk = self.read(extent, descriptor, index, index, 1, &end)
             if chunk is None:
@@ -299,9 +301,9 @@ cdef class Source:
         part = self.part(index, last, max_bytes)
         return part, self.valid_to
 
-    def batches(self, int64_t first, last, max_bytes):
+    def batches(self, first, last, max_bytes):
         cdef int64_t end = min(last, INT64_MAX - 1)
-        cdef Wanted wanted = Wanted(first, max(min(max_bytes, INT64_MAX), 0), False)
+        cdef Wanted wanted = Wanted(PyNumber_Index(first), max(min(max_bytes, INT64_MAX), 0), False)
         cdef list parts = []
         cdef ExtentChunk chunk
         cdef Batch* batch
@@ -379,12 +381,14 @@ cdef class Source:
         cdef SegmentDescriptor descriptor = self.descriptor
         if extent is None:
             extent = self.lookup.extent_of(index)
-            descriptor = None if extent is None else extent.open()
+            descriptor = None if extent is None else extent.open(True)
             if descriptor is None:
+                if extent is not None:
+                    _forget_extent(extent)
                 extent = self.lookup.locate(index, self.view)
                 if extent is None:
                     raise self.lookup.gone(index, self.view)
-                descriptor = extent.open()
+                descriptor = extent.open(False)
                 self.lookup.keep(extent, history)
             self.extent, self.descriptor, self.extent_history = extent, descriptor, history
         self.valid_to = extent.last

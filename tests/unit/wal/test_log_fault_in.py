@@ -11,7 +11,7 @@ from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
-from kudu_storage.errors import BadChecksum, Collected, LogClosed, NotYetWritten
+from kudu_storage.errors import BadChecksum, Collected, LogClosed, MissingOperations, NotFound, NotYetWritten
 from kudu_storage.protos import pb
 
 OPTIONS = {"create": True, "durability": "os", "segment_size": "16KiB", "compression": "none", "cache_size": 0}
@@ -188,6 +188,37 @@ def test_corruption_of_an_open_segment_fails_only_its_batch_until_the_file_is_re
     path.unlink()
     path.write_bytes(intact)
     assert bytes(log.get(5)) == payload(5)
+
+
+@pytest.mark.parametrize(("index", "read"), [
+    (5, lambda log, index: next(log.payloads(index))),
+    (100, lambda log, index: in_batches(log.read_batches(index, index, 1))[0]),
+    (100, lambda log, index: bytes(log.get(index)))])
+def test_a_reader_sees_the_file_that_has_the_segments_name_now(index, read, log, tmp_path):
+    path = tmp_path / f"wal-{log.segments()[0 if index == 5 else -1].sequence:09d}"
+    intact, aside = path.read_bytes(), tmp_path / "aside"
+    assert read(log, index) == payload(index)
+    path.rename(aside)
+    with pytest.raises(NotFound):
+        read(log, index)
+    path.write_bytes(intact)
+    assert read(log, index) == payload(index)
+    path.write_bytes(intact.replace(payload(index), payload(0)))
+    aside.replace(path)
+    assert read(log, index) == payload(index)
+    assert not [link for link in open_segments(tmp_path) if link.endswith("(deleted)")]
+
+
+def test_an_open_segment_that_was_cut_short_lacks_operations(log, tmp_path):
+    assert bytes(log.get(5)) == payload(5)
+    os.truncate(tmp_path / "wal-000000001", 3000)
+    with pytest.raises(MissingOperations):
+        log.get(5)
+
+
+def test_a_fraction_is_not_the_first_index_of_batches(log):
+    with pytest.raises(TypeError):
+        log.read_batches(1.5, 3, 1)
 
 
 @pytest.mark.parametrize("step", ["locate", "slots"])
