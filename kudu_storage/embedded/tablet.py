@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import datetime
 import os
+import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
@@ -97,15 +98,20 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
     _new_operation: Callable[..., WriteOperation]
 
-    def __init__(self, backend: TabletBackend) -> None:
+    def __init__(self, backend: TabletBackend, *_former: None) -> None:
         self.path = backend.path
         """The tablet's directory."""
         self.tablet_id = backend.tablet_id
         """The tablet's id."""
-        self._backend = backend
+        self._backend, backend.front = backend, weakref.ref(self)
         self._writable = backend.writable
         self._is_read_only = self._writable is None
         self._new_operation = backend.new_operation     # A method here would add a call to each row of a session.
+
+    @classmethod
+    def _holding(cls, backend: LocalTabletBackend) -> Self:
+        """A subclass's constructor may name the seven arguments of earlier releases, to pass them on."""
+        return cls(backend, None, None, None, None, None, None)
 
     def _refusal(self, what: str) -> KuduStorageError:
         return self._backend.refusal(what)
@@ -172,8 +178,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                 roots, fs_metadata_dir, options, timeout, is_new=True, must_create=True, schema=schema,
                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
                 fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet))
-        return create_local(partial(open_local, cls, roots, disk, options), roots, schema, table_name, tablet_id,
-                            history_seconds, fs_target_data_dirs_per_tablet, disk, options)
+        return create_local(partial(open_local, cls._holding, roots, disk, options), roots, schema, table_name,
+                            tablet_id, history_seconds, fs_target_data_dirs_per_tablet, disk, options)
 
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
@@ -273,13 +279,13 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if read_only:
             return Tablet(_open_read_only(roots, tablet_id, table_name, schema, options))
         if schema is None:
-            return open_local(cls, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id)
+            return open_local(cls._holding, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id)
         found = find(roots, tablet_id, table_name)
         if found is None:
             return cls.create(path, schema, table_name="table" if table_name is None else table_name,
                               tablet_id=tablet_id, fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir,
                               disk=disk, **options)
-        return open_local(cls, roots, disk, options, found, schema)
+        return open_local(cls._holding, roots, disk, options, found, schema)
 
     def refresh(self) -> None:
         """Update a tablet opened with `read_only=True` to see later writes. A writable tablet always sees them."""
@@ -340,7 +346,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     @property
     def version_column(self) -> str | None:
         """The name of the column by which late or repeated upserts are ignored, or None."""
-        return self._backend.version_column()
+        return self._backend.version_column
 
     @property
     def log(self) -> Log:
@@ -456,10 +462,11 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             flush_interval: The longest time, in seconds, that an operation stays buffered in background mode.
         """
         backend = self._writable_for("new_session()")
-        return backend.keeping(Session(
+        session = Session(
             backend.writer(), flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
             error_limit=bounded(error_limit, "the number of errors to keep"),
-            flush_interval=seconds(flush_interval, "an interval") or 0.0))
+            flush_interval=seconds(flush_interval, "an interval") or 0.0)
+        return backend.keeping(session) if backend.can_change_owner else session    # A local leader stays open anyway.
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
         """Return a serializable transaction for a `with` block. Other writers wait during the block; readers do not.
@@ -700,6 +707,9 @@ def SharedTablet(*arguments: Any) -> Tablet:
     from kudu_storage.embedded.shared.backend import SharedTabletBackend
 
     return Tablet(SharedTabletBackend(*arguments))
+
+
+SharedTablet.__module__ = "kudu_storage.embedded.shared.tablet"     # Workers of release 0.5 can load this name.
 
 
 def column_of(schema: Schema, column: str | int) -> Column:

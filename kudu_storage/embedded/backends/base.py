@@ -47,8 +47,9 @@ class Staging(Protocol):
     def close(self) -> None: ...
 
 
-class TabletBackend(Protocol):
-    roots: ServerRoots
+class TabletIdentity(Protocol):
+    """The members of `Tablet` that other calls report or check. A program's subclass may override them."""
+
     path: str
     tablet_id: str
 
@@ -57,10 +58,17 @@ class TabletBackend(Protocol):
     @property
     def table_name(self) -> str: ...
     @property
+    def version_column(self) -> str | None: ...
+
+
+class TabletBackend(TabletIdentity, Protocol):
+    roots: ServerRoots
+    front: Callable[[], TabletIdentity | None] | None = None        # a weak reference to its Tablet
+
+    @property
     def log(self) -> Log: ...
     @property
     def closed(self) -> bool: ...
-    def version_column(self) -> str | None: ...
     def stats(self) -> dict[str, Any]: ...
     def refresh(self) -> None: ...
     def get(self, key: Any, at: At, timeout: Duration | None) -> Row | None: ...
@@ -92,6 +100,16 @@ class TabletBackend(Protocol):
         """This backend, or None if it is read-only."""
         return None
 
+    @property
+    def public(self) -> TabletIdentity:
+        """The `Tablet` that holds this backend, or else the backend itself."""
+        return self if self.front is None or (tablet := self.front()) is None else tablet
+
+    def keeping(self, made: _T) -> _T:
+        """Keep the `Tablet` alive as long as this object. A program may close or delete it when it is dropped."""
+        vars(made)["_kept_tablet"] = self.public
+        return made
+
     def refusal(self, what: str) -> KuduStorageError:
         """Return the error for a member of `Tablet` that this backend does not offer."""
         return Unsupported(f"{what} is not available", path=self.path)
@@ -106,15 +124,11 @@ class TabletBackend(Protocol):
     @property
     def known_name(self) -> str:
         """The table's name as this process last saw it."""
-        return self.table_name
+        return self.public.table_name
 
     def limited(self, timeout: Duration | None) -> AbstractContextManager[None]:
         """Return a block in which all waits for the owner share one timeout."""
         return _NO_LIMIT
-
-    def keeping(self, made: _T) -> _T:
-        """Keep the tablet open while this session or scanner lives. A local one holds the leader, which does that."""
-        return made
 
     def arguments_to_pickle(self) -> tuple[Any, ...]:
         """Return the arguments with which another process opens the same backend."""

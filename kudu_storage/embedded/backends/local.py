@@ -60,8 +60,9 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
     def log(self) -> Log:
         return self.sink.log
 
+    @property
     def version_column(self) -> str | None:
-        return version_column_name(self.schema, self.leader.version_column_id)
+        return version_column_name(self.public.schema, self.leader.version_column_id)
 
     def refresh(self) -> None:
         self.rows.require_usable()
@@ -134,7 +135,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         """Begin to expire rows, unless that has begun. Returns the column's id, which overrides its name if given."""
         self.leader.require_writable()
         if column_id is None:
-            column_id = ttl.column_in(self.schema).id
+            column_id = ttl.column_in(self.public.schema).id
             assert column_id is not None
         if (expiry := self._expiry) is None:
             from kudu_storage.embedded.expiry.passes import Expiry  # Other tablets start faster without it.
@@ -187,9 +188,9 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         return self.maintenance.compact(CompactionPolicy(budget_bytes=budget))
 
     def stats(self) -> dict[str, Any]:
-        view = self.rows.view
+        tablet, view = self.public, self.rows.view
         return {
-            "tablet_id": self.tablet_id, "table": self.table_name, "path": self.path, "term": self.leader.term,
+            "tablet_id": tablet.tablet_id, "table": tablet.table_name, "path": tablet.path, "term": self.leader.term,
             "in_flight": self.leader.in_flight, "applied_timestamp": self.rows.applied_timestamp,
             "history_mark": self.rows.history_mark,
             "memrowset": view.memory[-1].stats(),

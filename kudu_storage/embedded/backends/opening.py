@@ -97,7 +97,7 @@ def open_local(user_of: Callable[[LocalTabletBackend], _User], roots: ServerRoot
             raise
         try:
             if wanted is not None:
-                check_same(backend.schema, wanted, backend.path)
+                check_same(backend.public.schema, wanted, backend.path)
             backend.require_version_column(options.get("version_column"))
             if (ttl := Ttl.of(options.get("ttl"))) is not None:
                 backend.expire_by(ttl)

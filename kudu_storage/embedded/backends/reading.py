@@ -62,7 +62,7 @@ class InProcessBackend(TabletBackend):
         return self.rows.closed
 
     def require_version_column(self, name: str | None) -> None:
-        if name is not None and name != (stored := self.version_column()):
+        if name is not None and name != (stored := self.public.version_column):
             has = "no version column" if stored is None else f"the version column {stored!r}"
             raise InvalidArgument(f"the table has {has}, but version_column is {name!r}", path=self.path,
                                   advice="open it without that option, and use the alterer's set_version_column()")
@@ -124,7 +124,8 @@ class InProcessBackend(TabletBackend):
         from kudu_storage.embedded.backends.change_stream import TabletChangeStream
 
         self.rows.require_usable()
-        return TabletChangeStream(lambda: self._source, self._has_lost, self.table_name, since, follow, timeout)
+        return self.keeping(
+            TabletChangeStream(lambda: self._source, self._has_lost, self.public.table_name, since, follow, timeout))
 
     def _has_lost(self, point: AppliedPoint) -> bool:
         """Return whether the tablet lacks operations that it had applied at this point."""
@@ -161,10 +162,12 @@ class InProcessBackend(TabletBackend):
                 + sum(rows.row_count for rows in view.memrowsets))
 
     def __repr__(self) -> str:
+        tablet = self.public
+        which = f"{tablet.tablet_id} of {tablet.table_name!r} in {tablet.path!r}"
         if self.rows.closed:
-            return f"<Tablet {self.tablet_id} of {self.table_name!r} in {self.path!r}, closed>"
+            return f"<Tablet {which}, closed>"
         view = self.rows.view
-        return (f"<Tablet {self.tablet_id} of {self.table_name!r} in {self.path!r}: {len(self.schema)} columns, "
+        return (f"<Tablet {which}: {len(tablet.schema)} columns, "
                 f"{sum(rows.row_count for rows in view.memrowsets)} keys in memory, {len(view.flushed)} rowsets>")
 
 

@@ -257,7 +257,7 @@ class ReadOnlyTabletBackend(InProcessBackend):
     def scan_opener(self) -> ScanOpener:
         """A scanner reads the view as it is when the scan is opened."""
         self.rows.require_usable()
-        return LocalOpener(lambda: self._source)
+        return self.keeping(LocalOpener(lambda: self._source))
 
     def __repr__(self) -> str:
         if self.closed:
@@ -288,6 +288,7 @@ class ReadOnlyTabletBackend(InProcessBackend):
             "log": self.log.stats(), "block_cache": rows.cache.stats(),
         }
 
+    @property
     def version_column(self) -> str | None:
         return version_column_name(self.schema, self._now.version_column_id)
 

@@ -6,7 +6,7 @@ import functools
 import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.arguments import seconds, values_in
@@ -61,8 +61,6 @@ from kudu_storage.wal.options import (
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
 
-_T = TypeVar("_T")
-
 
 class SharedTabletBackend(WritableTabletBackend):
     """A tablet that any number of processes have open. It can be used after a fork.
@@ -95,9 +93,6 @@ class SharedTabletBackend(WritableTabletBackend):
         return (self.roots, self._membership.link.directory, self._membership.arguments_to_pickle(), self._log_options,
                 self._known.cell_bytes_max, None)
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return SharedTabletBackend, self.arguments_to_pickle()
-
     @property
     def _own(self) -> LocalTabletBackend | None:
         """The local backend, if this process owns the tablet."""
@@ -110,10 +105,6 @@ class SharedTabletBackend(WritableTabletBackend):
         if rows.link is not link:       # in a forked child
             rows = self._known = GuestRows(link, rows.description, rows.cell_bytes_max)
         return rows
-
-    def keeping(self, made: _T) -> _T:
-        vars(made)["_shared_tablet"] = self
-        return made
 
     def limited(self, timeout: Duration | None) -> AbstractContextManager[None]:
         return limited(seconds(timeout))
@@ -160,6 +151,7 @@ class SharedTabletBackend(WritableTabletBackend):
     def table_name(self) -> str:
         return self._describe().table_name if (own := self._own) is None else own.table_name
 
+    @property
     def version_column(self) -> str | None:
         name: str | None = self._call("_version_column")
         return name

@@ -121,7 +121,7 @@ class TabletLog(Log):
         super().__init__(self._linked)
 
     def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
-        return getattr, (vars(self)["_shared_tablet"], "log")
+        return getattr, (vars(self)["_kept_tablet"], "log")
 
     @property
     def _link(self) -> OwnerLink[LogService]:

@@ -54,7 +54,7 @@ from kudu_storage.wal.anchors import Anchor
 
 # What a guest may call, by its name in the protocol. All can be repeated.
 METHODS: Final[dict[str, Callable[..., Any]]] = {
-    "_estimate_rows": LocalTabletBackend.estimate_rows, "_version_column": LocalTabletBackend.version_column,
+    "_estimate_rows": LocalTabletBackend.estimate_rows, "_version_column": lambda tablet: tablet.version_column,
     "stats": LocalTabletBackend.stats, "checksum": LocalTabletBackend.checksum, "count": LocalTabletBackend.count,
     "compact": LocalTabletBackend.compact, "flush": LocalTabletBackend.flush, "now": LocalTabletBackend.now,
     "expire_rows": LocalTabletBackend.expire_rows, "set_history_seconds": LocalTabletBackend.set_history_seconds,

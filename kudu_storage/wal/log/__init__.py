@@ -81,7 +81,8 @@ class Log(LogAppender):
 
     anchors: AnchorRegistry
 
-    def __init__(self, backend: LogBackend) -> None:
+    def __init__(self, backend: LogBackend, *_former: None) -> None:
+        self._overrides_first_index = type(self).first_index is not Log.first_index
         self._backend, self._path = backend, backend.path
         # Only a local backend sets this and `_writer`, with which the most frequent calls go straight to native code.
         self._find: Callable[[int], Entry | None] = lambda index: None
@@ -193,7 +194,8 @@ class Log(LogAppender):
                 recovered.tablet_id or (tablet_id or os.urandom(16).hex()).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema,
                 SegmentWriter.after(recovered.sequence, recovered.writer))
-            return cls(LocalBackend(directory, options, header, recovered))
+            # A subclass's constructor may name the five arguments of earlier releases, to pass them on.
+            return cls(LocalBackend(directory, options, header, recovered), None, None, None, None)
         except BaseException:
             if directory is not None:
                 directory.close()
@@ -707,6 +709,9 @@ class SharedLog(Log):
 
     def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
         self._backend.close_for_task(timeout, is_quiet=is_quiet)
+
+
+SharedLog.__module__ = "kudu_storage.wal.shared.log"       # Workers of release 0.5 can load pickles with this name.
 
 
 def _serialised(message: Any) -> bytes:

@@ -88,6 +88,7 @@ class Front(Overridable, Protocol):
     _writer: LogWriter
     _joined: Any
     _waits_for_room: bool
+    _overrides_first_index: bool
     _find: Callable[[int], Entry | None]
 
 
@@ -214,6 +215,7 @@ class WritableBackend(FileBackend):
     """A backend with a writer: that of a local log, or this process's part of a shared one."""
 
     scrub: RunningScrub | None = None       # of the store that the log belongs to
+    _asks_first_index = False               # A program's subclass may hide entries that a kept extent has.
     _closed_segments: ClosedSegments
     _finalizer: Finalizer
 
@@ -386,7 +388,7 @@ class WritableBackend(FileBackend):
 
     def start_index(self, from_index: int | None, written: int) -> int:
         """Return the index at which a read begins. Raises as `Log.read()`."""
-        if self.reading.is_known(from_index, written):
+        if not self._asks_first_index and self.reading.is_known(from_index, written):
             return from_index
         return self._checked_start(from_index, self.public.first_index, written)
 

@@ -65,7 +65,9 @@ class LocalBackend(WritableBackend):
     def attach(self, log: Front) -> None:
         self._front = weakref.ref(log)
         log._writer, log._waits_for_room = self.writer, self.options.waits_for_room
-        log._find, log.anchors = self.reading.find, self.anchors
+        log.anchors, self._asks_first_index = self.anchors, log._overrides_first_index
+        if not self._asks_first_index:
+            log._find = self.reading.find
         self._start_serving()
 
     def describe(self) -> str:

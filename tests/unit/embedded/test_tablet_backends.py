@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import weakref
 
 import pytest
 
@@ -50,6 +51,31 @@ def test_a_subclass_sees_the_calls_between_public_methods(tmp_path):
     assert calls == [{"ttl": None, "durability": "fsync"}, "transaction", "alter", "scanner"]
 
 
+def test_a_subclass_may_name_the_constructors_arguments_and_override_properties(tmp_path):
+    class Aliased(Tablet):
+        table_name = "alias"
+
+        def __init__(self, roots, superblock, leader, port, maintenance, maintained, holder):
+            super().__init__(roots, superblock, leader, port, maintenance, maintained, holder)
+
+    with Aliased.create(tmp_path, SCHEMA) as tablet:
+        assert tablet.stats()["table"] == AsyncTablet(tablet).name == "alias" and "'alias'" in repr(tablet)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(("options", "make"), [
+    ({}, Tablet.changes), ({"read_only": True}, Tablet.scanner), ({"shared": True}, Tablet.new_session),
+    ({"shared": True}, lambda tablet: tablet.log.tail())])
+def test_a_tablet_lives_as_long_as_what_depends_on_it(tmp_path, options, make):
+    Tablet.create(tmp_path, SCHEMA).close()
+    tablet = Tablet.open(tmp_path, **options)
+    made, reference = make(tablet), weakref.ref(tablet)
+    del tablet
+    assert reference() is not None
+    del made
+    assert reference() is None
+
+
 def test_a_read_only_tablet_names_the_method_that_it_refuses(tmp_path):
     Tablet.create(tmp_path, SCHEMA).close()
     by_argument_count = ("new_session new_table_alterer flush compact expire_rows transaction",
@@ -67,7 +93,7 @@ def test_a_read_only_tablet_names_the_method_that_it_refuses(tmp_path):
 def test_an_earlier_pickle_of_a_shared_tablet_loads(tmp_path, module):
     with Tablet.create(tmp_path, SCHEMA, shared=True) as tablet:
         tablet.insert((1, 2))
-        arguments = pickle.dumps(tablet, 0).partition(b"\nSharedTablet\n")[2]
+        arguments = pickle.dumps(tablet, 0).partition(b"kudu_storage.embedded.shared.tablet\nSharedTablet\n")[2]
         with pickle.loads(b"c" + module + b"\nSharedTablet\n" + arguments) as loaded:
             assert isinstance(loaded, Tablet) and loaded.get(1) == (1, 2)
 

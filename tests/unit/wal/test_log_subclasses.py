@@ -8,13 +8,14 @@ import weakref
 import pytest
 
 from kudu_storage import Log
+from kudu_storage.errors import Collected
 from kudu_storage.wal.options import LogOptions
 
 
 class Recording(Log):
-    def __init__(self, *arguments) -> None:
+    def __init__(self, directory, options, header, recovered, writer) -> None:
         self.used: set[str] = set()
-        super().__init__(*arguments)
+        super().__init__(directory, options, header, recovered, writer)
 
     def __getattribute__(self, name: str):
         if not name.startswith("_") and hasattr(Log, name):
@@ -45,6 +46,19 @@ def test_public_methods_call_each_other_through_the_subclass(tmp_path, call, exp
         assert log.used == set(expected.split())
 
 
+def test_reads_respect_an_overridden_first_index_in_a_segment_that_was_read_before(tmp_path):
+    class Trimmed(Log):
+        first_index = 2
+
+    with Trimmed.open(tmp_path, create=True, cache_size=0) as log:
+        for payload in b"a", b"b", b"c":
+            log.append(payload).wait()
+        assert list(log.payloads()) == [b"b", b"c"]
+        for read in log.get, log.read, lambda index: next(log.tail(index)):
+            with pytest.raises(Collected):
+                read(1)
+
+
 def test_automatic_gc_uses_the_method_of_the_subclass(tmp_path):
     with Recording.open(tmp_path, create=True, auto_gc=True) as log:
         assert "gc" in log.used
@@ -67,5 +81,6 @@ def test_a_log_from_a_pickle_with_fewer_options_can_be_pickled_again(tmp_path, m
     with Log.open(tmp_path, create=True, shared=True) as log, monkeypatch.context() as patch:
         patch.setattr(LogOptions, "__getstate__", lambda options: state_of(options)[:11])       # as in 0.5.0
         old = pickle.dumps(log)
+    assert b"kudu_storage.wal.shared.log" in old
     with pickle.loads(old) as loaded, pickle.loads(pickle.dumps(loaded)) as again:
         assert again.append(b"a").wait().last_index == 1
