@@ -31,6 +31,8 @@ CURRENT_NAMES: Final = {
     "consensus.server.base": "kudu_servers.base.server",
     "consensus.tablet": "kudu_servers.tablet_replica",
     "consensus.tablet.apply_pool": "kudu_storage.background.loop_pool",
+    "kudu_servers.tablet_replica.log_caches": "kudu_storage._native.wal._extension",
+    "consensus.tablet.log_caches": "kudu_storage._native.wal._extension",
     "consensus.local.command": "kudu_servers.commands.local_cluster",
     "consensus.master.command": "kudu_servers.commands.master",
     "consensus.master.rebuild_command": "kudu_servers.commands.unsafe_rebuild",

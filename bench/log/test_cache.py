@@ -36,7 +36,7 @@ def measure_at_limit(request: pytest.FixtureRequest, kind: str, workload: str) -
     pytest.param("many-logs", True, id="16 logs, one limit")])
 def test_appending_with_followers(request: pytest.FixtureRequest, workload: str, has_misses: bool) -> None:
     for run in measure_at_limit(request, "replicate", workload):
-        assert run["hit_rate"] > 0
+        assert run["hit_rate"] > 0.7 * run["best_hit_rate"]
         assert (run["hit_rate"] < 1) == has_misses
 
 

@@ -9,9 +9,9 @@ from typing import Any
 from consensus.member.clock import LoopClock, SystemRandom
 from consensus.raft.timing import TABLET_TIMING, Timing
 from consensus.transport import Endpoint
-from kudu_servers.tablet_replica.log_caches import LogCaches
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tablet_replica.slow_log import SyncLatency
+from kudu_storage._native.wal.log_caches import LogCaches
 from kudu_storage.background.loop_pool import LoopPool
 from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX

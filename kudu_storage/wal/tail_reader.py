@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import sys
 import threading
 import time
 from collections import deque
@@ -123,8 +124,9 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     def _source_of(self, log: FollowedLog) -> Source:
         return log.reading.source(self._view_of(log), self._truncations)
 
-    def _entries(self, log: FollowedLog, source: Source, max_bytes: int | None = None) -> Iterator[Entry]:
-        return EntryIterator(source, self._index, log.writer.written_index, max_bytes)
+    def _entries(self, log: FollowedLog, source: Source, max_bytes: int | None = None,
+                 last: int = sys.maxsize) -> Iterator[Entry]:
+        return EntryIterator(source, self._index, min(last, log.writer.written_index), max_bytes)
 
     def _drop_entries(self) -> None:
         """Their source may have gone on after a truncation above the entries that were returned until then."""
@@ -229,10 +231,12 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     async def _read_part(self, log: FollowedLog) -> None:
         def read(log: FollowedLog) -> list[Entry]:      # all or none: what fails halfway may have been replaced
-            return list(self._entries(log, self._source_of(log), _PART_BYTES))
+            return list(self._entries(log, self._source_of(log), _PART_BYTES, cached_to if is_quick else sys.maxsize))
 
+        cached_to = log.writer.cached_to(self._index, _PART_BYTES)      # A quick read must end before a hole (F3).
+        is_quick = cached_to >= self._index
         try:
-            self._part.extend(await self._read(log, read, is_quick=log.writer.cached(self._index) is not None))
+            self._part.extend(await self._read(log, read, is_quick=is_quick))
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
 

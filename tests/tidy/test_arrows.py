@@ -88,6 +88,7 @@ NATIVE_IN = {
         "base.loop_time": "the loop's clock without a call of Python",
         "encoding.fields": "the chunks of a tablet copy, which are sent without being copied",
         "wal.batch": "the buffers that logs keep, for the memory page",
+        "wal.log_caches": "the limit that the caches of all logs share",
     },
 }
 PURE = {"__future__", "bisect", "collections", "dataclasses", "enum", "typing", "cython", "libc.stdint", "libc.stdlib"}

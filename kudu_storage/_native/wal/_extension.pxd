@@ -12,7 +12,7 @@ from kudu_storage._native.encoding.cursor cimport Cursor, Slice
 from kudu_storage._native.wal.row_results cimport RowOutcome, StoreName, next_result
 
 include "batch.pxd"
-include "cache.pxd"
+include "cache_slots.pxd"
 include "page.pxd"
 include "truncations.pxd"
 include "state.pxd"

@@ -13,7 +13,7 @@ from libc.errno cimport (
 from libc.limits cimport INT_MAX
 from libc.stdint cimport INT64_MAX, UINT64_MAX
 from libc.stdio cimport snprintf
-from libc.stdlib cimport calloc, malloc, realloc
+from libc.stdlib cimport calloc, llabs, malloc, realloc
 from libc.string cimport memcpy, memmove, memset, strdup
 from posix.fcntl cimport O_CLOEXEC, O_CREAT, O_EXCL, O_NONBLOCK, O_RDONLY, O_RDWR, open as c_open, open as open_file
 from posix.mman cimport MAP_FAILED, MAP_SHARED, PROT_READ, PROT_WRITE, mmap, munmap
@@ -66,6 +66,8 @@ from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
 include "batch.pyx"
+include "cache_slots.pyx"
+include "eviction.pyx"
 include "cache.pyx"
 include "page.pyx"
 include "truncations.pyx"
@@ -84,6 +86,7 @@ include "core.pyx"
 include "extent.pyx"
 include "writer.pyx"
 include "futures.pyx"
+include "log_caches.pyx"
 include "lookup.pyx"
 include "named_stores.pyx"
 include "operations.pyx"

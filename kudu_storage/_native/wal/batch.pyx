@@ -8,6 +8,7 @@ M3  The mutex is taken after any other and held for some instructions only. A fo
 cdef enum:
     KEPT_BYTES_MAX = 8 << 20
     SMALL_BYTES = 1024          # up to it malloc keeps blocks by itself, without a lock
+    PREFAULT_BYTES_MIN = 32 << 10
     SMALL_BITS = 10
     STEPS_BITS = 3              # classes in a doubling: at most an eighth is wasted
     CLASSES = 13 << 3           # up to KEPT_BYTES_MAX
@@ -24,7 +25,15 @@ pthread_mutex_init(&KEPT.mutex, NULL)
 cdef extern from * nogil:
     """
     #define kudu_top_bit(value) (63 - __builtin_clzll(value))
+    #include <sys/mman.h>
+    #include <unistd.h>
+    /* A hint: one call maps the pages, instead of a page fault for each. 23 is MADV_POPULATE_WRITE, of Linux 5.14. */
+    static void kudu_prefault_range(void* memory, size_t size) {
+        size_t before = (size_t) memory & ((size_t) getpagesize() - 1);
+        (void) madvise((char*) memory - before, before + size, 23);
+    }
     """
+    void kudu_prefault_range(void* memory, size_t size)
     int kudu_top_bit(uint64_t value)
 
 
@@ -47,6 +56,11 @@ cdef inline int _class_of(size_t* size) noexcept nogil:
 
 
 cdef Batch* batch_new(size_t body_bytes) noexcept nogil:
+    return batch_allocate(body_bytes, body_bytes)
+
+
+cdef inline Batch* batch_allocate(size_t body_bytes, size_t filled_bytes) noexcept nogil:
+    """Like batch_new(), for a caller that writes only `filled_bytes` at once."""
     cdef size_t size = sizeof(Batch) + ENTRY_HEADER_BYTES + body_bytes + BATCH_SLACK_BYTES
     cdef Batch* batch = NULL
     cdef int kind
@@ -63,6 +77,8 @@ cdef Batch* batch_new(size_t body_bytes) noexcept nogil:
         batch = <Batch*> malloc(size)
         if batch == NULL:
             return NULL
+        if filled_bytes >= PREFAULT_BYTES_MIN:
+            kudu_prefault_range(batch, sizeof(Batch) + filled_bytes)
     batch.references = 1
     batch.next = NULL
     batch.serial = 0

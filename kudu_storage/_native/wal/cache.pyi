@@ -1,12 +1,18 @@
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Literal
 
 from typing_extensions import Buffer
 
 class LogCache:
-    """An in-memory cache of log messages by index, limited to `bytes_max` bytes."""
+    """An in-memory cache of log messages by index, limited to `bytes_max` bytes.
 
-    def __init__(self, bytes_max: int) -> None: ...
+    Args:
+        bytes_max: The size limit.
+        eviction: `"oldest"` evicts the oldest message first. `"readers"` follows the positions of sequential readers,
+            and evicts the message that will be read last. Each message then takes about 200 bytes more.
+    """
+
+    def __init__(self, bytes_max: int, *, eviction: Literal["oldest", "readers"] = "oldest") -> None: ...
     def put(self, index: int, message: Buffer) -> None:
         """Store a copy of `message` at `index`, replacing all messages at and above that index."""
     def put_many(self, first_index: int, messages: Iterable[Buffer]) -> None:
@@ -17,6 +23,8 @@ class LogCache:
         """Drop the messages up to and including `index`."""
     def read(self, from_index: int, max_bytes: int = ...) -> list[tuple[int, bytes]]:
         """Return `(index, message)` pairs from `from_index` up to the first gap or about `max_bytes` bytes."""
+    def note_read(self, first_index: int, last_index: int) -> None:
+        """Record that a reader got these messages from the log, after a miss. It needs `eviction="readers"`."""
     def stats(self) -> dict[str, Any]:
         """Return the cache's counters and sizes by name."""
     def check(self) -> None:

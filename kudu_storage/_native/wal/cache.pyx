@@ -1,258 +1,71 @@
-"""The log cache. Declared in cache.pxd. LogCache is the public class, which holds individual messages."""
+"""LogCache, the public form of the log cache (cache_slots.pxd), which holds individual messages."""
 
 cdef extern from "Python.h":
     ctypedef struct PyListObject:
         PyObject** ob_item
 
 cdef enum:
-    UNREAD_BYTES_MAX = 256 << 10
-    RECENT_BATCHES = 4
-
-
-cdef inline Batch* _at(const BatchCache* cache, size_t position) noexcept nogil:
-    return cache.slots[(cache.head + position) & cache.mask]
-
-
-cdef inline int64_t _last(const Batch* batch) noexcept nogil:
-    return batch.first_index + batch.count - 1
-
-
-cdef void cache_init(BatchCache* cache, size_t bytes_max, bint adapts) noexcept nogil:
-    memset(cache, 0, sizeof(BatchCache))
-    cache.bytes_max = bytes_max
-    cache.bytes_limit = bytes_max
-    cache.adapts = adapts
-    cache.unread_bytes = bytes_max
-
-
-cdef inline void _note_put(BatchCache* cache, size_t size) noexcept nogil:
-    cache.bytes += size
-    if cache.adapts:
-        cache.unread_bytes += size
-        if cache.unread_bytes > cache.bytes_max:
-            cache.bytes_limit = min(cache.bytes_max, <size_t> UNREAD_BYTES_MAX)
-
-
-cdef void _drop_first(BatchCache* cache) noexcept nogil:
-    cdef Batch* batch = _at(cache, 0)
-    cache.bytes -= batch_memory(batch)
-    cache.head = (cache.head + 1) & cache.mask
-    cache.count -= 1
-    batch_release(batch)
-
-
-cdef void cache_clear(BatchCache* cache) noexcept nogil:
-    while cache.count:
-        _drop_first(cache)
-    free(cache.slots)
-    cache.slots = NULL
-    cache.mask = 0
-    cache.head = 0
-
-
-cdef int _grow(BatchCache* cache) noexcept nogil:
-    cdef size_t capacity = (cache.mask + 1) * 2 if cache.slots != NULL else 64
-    cdef size_t i
-    cdef Batch** slots = <Batch**> calloc(capacity, sizeof(Batch*))
-    if slots == NULL:
-        return -1
-    for i in range(cache.count):
-        slots[i] = _at(cache, i)
-    free(cache.slots)
-    cache.slots = slots
-    cache.mask = capacity - 1
-    cache.head = 0
-    return 0
-
-
-cdef int cache_put(BatchCache* cache, Batch* batch) noexcept nogil:
-    """Takes a reference. Batches above it are dropped first (they were replaced). 0, or -1: out of memory (nothing is kept)."""
-    if cache.count and _last(_at(cache, cache.count - 1)) >= batch.first_index:
-        cache_truncate(cache, batch.first_index - 1)
-    if cache.slots == NULL or cache.count > cache.mask:
-        if _grow(cache) < 0:
-            return -1
-    batch_retain(batch)
-    cache.slots[(cache.head + cache.count) & cache.mask] = batch
-    cache.count += 1
-    _note_put(cache, batch_memory(batch))
-    return 0
-
-
-cdef void cache_trim(BatchCache* cache, int64_t evictable) noexcept nogil:
-    """Evicts, oldest first, batches whose operations are all <= `evictable`, until `bytes` is at most bytes_limit."""
-    while cache.bytes > cache.bytes_limit and cache.count and _last(_at(cache, 0)) <= evictable:
-        _drop_first(cache)
-        cache.evicted += 1
-
-
-cdef void cache_evict_to(BatchCache* cache, int64_t index) noexcept nogil:
-    """Evicts batches whose operations are all <= index."""
-    while cache.count and _last(_at(cache, 0)) <= index:
-        _drop_first(cache)
-        cache.evicted += 1
-
-
-cdef inline void _drop_last(BatchCache* cache) noexcept nogil:
-    cdef Batch* batch = _at(cache, cache.count - 1)
-    cache.count -= 1
-    cache.bytes -= batch_memory(batch)
-    batch_release(batch)
-
-
-cdef void cache_truncate(BatchCache* cache, int64_t index) noexcept nogil:
-    """Drops batches that hold an operation > index."""
-    while cache.count and _last(_at(cache, cache.count - 1)) > index:
-        _drop_last(cache)
-
-
-cdef void cache_drop_unwritten(BatchCache* cache, int64_t serial) noexcept nogil:
-    """Drops batches with a serial above it: they were not written and never will be."""
-    while cache.count and _at(cache, cache.count - 1).serial > serial:
-        _drop_last(cache)
-
-
-cdef Batch* cache_find(BatchCache* cache, int64_t index) noexcept nogil:
-    """The batch that holds `index`, with a reference for the caller; NULL: a hole, or not there."""
-    cdef size_t low = 0, high = cache.count, middle
-    cdef Batch* batch
-    cache.unread_bytes = 0
-    cache.bytes_limit = cache.bytes_max
-    if high > RECENT_BATCHES and _at(cache, high - RECENT_BATCHES).first_index <= index:
-        low = high - RECENT_BATCHES     # the usual case, in which a search of all batches would miss the CPU's cache
-    while low < high:
-        middle = (low + high) >> 1
-        if _at(cache, middle).first_index <= index:
-            low = middle + 1
-        else:
-            high = middle
-    if low:
-        batch = _at(cache, low - 1)
-        if index <= _last(batch):
-            cache.hits += 1
-            batch_retain(batch)
-            return batch
-    cache.misses += 1
-    return NULL
-
-
-# -- the public face ---------------------------------------------------------------------------------------------------
-# Messages lie in slabs, one behind the other, as in a ring buffer; a slab goes when its last message went. Its place holds the
-# message's index and size.
-cdef struct Message:
-    int64_t index
-    Batch* slab             # its `count` is of the messages that it still holds
-    uint8_t* data
-    size_t size
-
-cdef enum:
     SLAB_BYTES = 64 << 10
-    MESSAGE_SLOTS_FIRST = 64
 
 
 cdef class LogCache:
     """Messages of a log by index, bounded in bytes. The GIL serialises its calls.
 
     Args:
-        bytes_max: bound of messages and their slots; evictable messages beyond it are dropped, oldest first.
+        bytes_max: bound of messages and their slots; evictable messages beyond it are dropped.
+        eviction: "oldest" drops the oldest message first, and "readers" the one that will be read last.
     """
-    cdef Message* slots             # ring of a power of two
-    cdef size_t mask                # slots - 1; 0 before the first put
-    cdef size_t head
-    cdef size_t count
-    cdef size_t bytes
-    cdef size_t bytes_max
-    cdef Batch* slab                # where the next message goes
+    cdef BatchCache cache
+    # Messages share slabs, unless the cache follows its readers: one message between holes would then retain a whole slab.
+    cdef bint follows_readers
+    cdef Batch* slab                # where the next message goes; a reference
     cdef size_t slab_used
-    cdef int64_t hits
-    cdef int64_t misses
-    cdef int64_t evicted
     cdef int64_t pinned_from        # messages at or above it are not evicted for want of room
 
-    def __cinit__(self, size_t bytes_max):
-        self.bytes_max = bytes_max
-        self.pinned_from = 0x7FFFFFFFFFFFFFFF
+    def __cinit__(self, size_t bytes_max, *, eviction="oldest"):
+        if eviction not in ("oldest", "readers"):
+            raise InvalidArgument(f"eviction must be 'oldest' or 'readers', not {eviction!r}")
+        cache_init(&self.cache, bytes_max, False)
+        self.follows_readers = eviction == "readers"
+        self.pinned_from = INT64_MAX
 
     def __dealloc__(self):
-        while self.count:
-            self.drop_first()
+        cache_clear(&self.cache)
         if self.slab != NULL:
             batch_release(self.slab)
-        free(self.slots)
-
-    cdef inline Message* at(self, size_t position) noexcept:
-        return &self.slots[(self.head + position) & self.mask]
-
-    cdef inline void let_go(self, Message* message) noexcept:
-        """Its slot is not the cache's any more."""
-        cdef Batch* slab = message.slab
-        self.bytes -= message.size + sizeof(Message)
-        slab.count -= 1
-        if slab.count == 0:
-            if slab == self.slab:
-                self.slab_used = 0
-            else:
-                batch_release(slab)
-
-    cdef inline void drop_first(self) noexcept:
-        cdef Message* message = self.at(0)
-        self.head = (self.head + 1) & self.mask
-        self.count -= 1
-        self.let_go(message)
-
-    cdef int grow(self) except -1:
-        cdef size_t capacity = (self.mask + 1) * 2 if self.slots != NULL else MESSAGE_SLOTS_FIRST
-        cdef size_t i
-        cdef Message* slots = <Message*> calloc(capacity, sizeof(Message))
-        if slots == NULL:
-            raise MemoryError()
-        for i in range(self.count):
-            slots[i] = self.at(i)[0]
-        free(self.slots)
-        self.slots = slots
-        self.mask = capacity - 1
-        self.head = 0
-        return 0
 
     cdef int next_slab(self, size_t size) except -1:
-        cdef Batch* slab = batch_new(max(size, <size_t> SLAB_BYTES))
+        cdef Batch* slab = batch_allocate(size if self.follows_readers else max(size, <size_t> SLAB_BYTES), size)
         if slab == NULL:
             raise MemoryError()
-        slab.count = 0
-        if self.slab != NULL and self.slab.count == 0:
+        if self.slab != NULL:
             batch_release(self.slab)
         self.slab = slab
         self.slab_used = 0
         return 0
 
     cdef inline int keep(self, int64_t index, const void* data, size_t size) except -1:
-        cdef Message* message
-        if self.slots == NULL or self.count > self.mask:
-            self.grow()
-        if self.slab == NULL or self.slab.body_bytes - self.slab_used < size:
+        if self.slab != NULL and self.slab.references == 1:
+            self.slab_used = 0
+        if self.slab == NULL or self.follows_readers or self.slab_used > SLAB_BYTES \
+                or self.slab.body_bytes - self.slab_used < size:
             self.next_slab(size)
-        message = self.at(self.count)
-        message.index = index
-        message.slab = self.slab
-        message.data = self.slab.bytes + self.slab_used
-        message.size = size
-        memcpy(message.data, data, size)
-        self.slab.count += 1
+        cdef CacheSlot* slot = cache_push(&self.cache, self.slab, index, 1,
+                                          batch_memory(self.slab) if self.follows_readers else size)
+        if slot == NULL:
+            raise MemoryError()
+        self.slab.references += 1
+        slot.offset = <int32_t> self.slab_used
+        memcpy(self.slab.bytes + self.slab_used, data, size)
         self.slab_used += size
-        self.count += 1
-        self.bytes += size + sizeof(Message)
-        while self.bytes > self.bytes_max and self.count and self.at(0).index < self.pinned_from:
-            self.drop_first()
-            self.evicted += 1
+        cache_trim(&self.cache, self.pinned_from - 1)
         return 0
 
     cdef int make_way(self, int64_t index) except -1:
         """For a message with this index."""
         if index < 1:
             raise InvalidArgument(f"index {index} is below 1")
-        while self.count and self.at(self.count - 1).index >= index:
-            self.count -= 1
-            self.let_go(self.at(self.count))
+        cache_truncate(&self.cache, index - 1)
         return 0
 
     def put(self, int64_t index, message):
@@ -289,20 +102,15 @@ cdef class LogCache:
 
     def evict(self, int64_t index):
         """Drop messages up to and including `index`: every peer has them."""
-        while self.count and self.at(0).index <= index:
-            self.drop_first()
-            self.evicted += 1
+        cache_evict_to(&self.cache, index)
 
-    cdef size_t find(self, int64_t index) noexcept:
-        """The position of the first message at or above it."""
-        cdef size_t low = 0, high = self.count, middle
-        while low < high:
-            middle = (low + high) >> 1
-            if self.at(middle).index < index:
-                low = middle + 1
-            else:
-                high = middle
-        return low
+    def note_read(self, int64_t first_index, int64_t last_index):
+        """Record that a reader has got these messages from the log, after a miss. It needs eviction="readers"."""
+        if not self.follows_readers:
+            raise InvalidArgument("this cache does not follow its readers", advice="LogCache(bytes_max, eviction='readers')")
+        if not 1 <= first_index <= last_index:
+            raise InvalidArgument(f"{first_index} to {last_index} is not a range of indexes")
+        cache_note_read(&self.cache, first_index, last_index, False)
 
     def read(self, int64_t from_index, size_t max_bytes=1 << 20):
         """[(index, message)] from `from_index` on, up to the first hole and about max_bytes, at least one.
@@ -310,46 +118,59 @@ cdef class LogCache:
         Raises:
             NotYetWritten: above the last message. Collected: below, or in a hole: read it from the log.
         """
-        cdef size_t position = self.find(from_index), total = 0
-        cdef Message* message
+        cdef BatchCache* cache = &self.cache
+        cdef size_t position = _slots_up_to(cache, max(from_index, 1) - 1), total = 0, size
+        cdef int64_t index = from_index
+        cdef CacheSlot* slot
         found = []
-        while position < self.count and self.at(position).index == from_index and (not found or total < max_bytes):
-            message = self.at(position)
-            found.append((from_index, PyBytes_FromStringAndSize(<const char*> message.data, <Py_ssize_t> message.size)))
-            total += message.size
+        while position < cache.count and (not found or total < max_bytes):
+            slot = _at(cache, position)
+            if slot.batch == NULL or slot.first_index != index:
+                break
+            size = slot.batch.body_bytes if self.follows_readers else slot.size.bytes - sizeof(CacheSlot)
+            found.append((index, PyBytes_FromStringAndSize(<const char*> slot.batch.bytes + slot.offset, <Py_ssize_t> size)))
+            total += size
             position += 1
-            from_index += 1
-        self.hits += len(found)
+            index += 1
+        cache.hits += len(found)
         if not found:
-            self.misses += 1
-            last = self.at(self.count - 1).index if self.count else 0
+            cache.misses += 1
+            last = _newest(cache).first_index if cache.count else 0
             if from_index > last:
                 raise NotYetWritten(f"message {from_index} is above the last one, {last}")
             raise Collected(f"message {from_index} is not in the cache", advice="read it from the log")
+        if self.follows_readers:
+            cache_note_read(cache, from_index, index - 1, True)
         return found
 
     def stats(self):
         """Counts and bytes, by name."""
-        return {"messages": self.count, "bytes": self.bytes, "bytes_max": self.bytes_max,
-                "hits": self.hits, "misses": self.misses, "evicted": self.evicted,
-                "first_index": self.at(0).index if self.count else None,
-                "last_index": self.at(self.count - 1).index if self.count else None}
+        cdef BatchCache* cache = &self.cache
+        return {"messages": cache.count - cache.hole_count, "bytes": cache.bytes, "bytes_max": cache.bytes_max,
+                "hits": cache.hits, "misses": cache.misses, "evicted": cache.evicted,
+                "first_index": _at(cache, 0).first_index if cache.count else None,
+                "last_index": _newest(cache).first_index if cache.count else None}
 
     def check(self):
-        """Derive order, bytes and the slabs' counts afresh. Raises AssertionError."""
-        cdef size_t i, total = 0
+        """Derive order, holes, bytes and the slabs' references afresh. Raises AssertionError."""
+        cdef size_t i, total = 0, hole_count = 0, after_batch = 0, reach = 0
         cdef int64_t last = 0
-        cdef Message* message
-        live = {}
-        for i in range(self.count):
-            message = self.at(i)
-            assert message.index > last, "order"
-            last = message.index
-            total += message.size + sizeof(Message)
-            live[<size_t> message.slab] = live.get(<size_t> message.slab, 0) + 1
-        assert total == self.bytes, "bytes"
-        for i in range(self.count):
-            assert self.at(i).slab.count == live[<size_t> self.at(i).slab], "slabs"
+        cdef CacheSlot* slot
+        references = {} if self.slab == NULL else {<size_t> self.slab: 1}
+        for i in range(self.cache.count):
+            slot = _at(&self.cache, i)
+            assert slot.first_index > last, "order"
+            last = slot.first_index
+            if slot.batch == NULL:
+                assert 0 < i < self.cache.count - 1 and slot.size.skips[0] <= i + 1 - after_batch, "holes"
+                hole_count, reach = hole_count + 1, max(reach, i + slot.size.skips[1])
+            else:
+                assert reach <= i, "holes"
+                total, after_batch = total + slot.size.bytes, i + 1
+                references[<size_t> slot.batch] = references.get(<size_t> slot.batch, 0) + 1
+        assert total == self.cache.bytes and hole_count == self.cache.hole_count, "bytes"
+        for i, count in references.items():
+            assert (<Batch*> i).references == count, "slabs"
 
     def __len__(self):
-        return self.count
+        return self.cache.count - self.cache.hole_count

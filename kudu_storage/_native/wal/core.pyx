@@ -119,7 +119,7 @@ cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexce
         kudu_store(&core.next_index, batch.first_index + batch.count)
         core.term = batch.term
         core.last_term = batch.term
-        cache_put(&core.cache, batch)           # without room for its slot it is read from disk: no harm
+        cache_put(&core.cache, batch)
         cache_trim(&core.cache, core.written_index)
     batch.next = NULL
     if core.queue_last == NULL:

@@ -255,7 +255,7 @@ cdef void _mark_batches(Extent extent, ExtentChunk chunk) noexcept:
     """Extend the index over a chunk, and mark its end, where a reader in order goes on."""
     cdef Cursor cursor
     cdef Found found
-    cdef int64_t index = -1, due_offset = 0
+    cdef int64_t index = _last_operation(chunk), due_offset = 0
     cdef Py_ssize_t i
     for i in range(chunk.count):
         if chunk.batches[i].file_offset >= due_offset:
@@ -263,14 +263,22 @@ cdef void _mark_batches(Extent extent, ExtentChunk chunk) noexcept:
             if _take_operation(&cursor, &found) > 0:
                 _add_mark(extent, found.index, chunk.batches[i].file_offset)
                 due_offset = chunk.batches[i].file_offset + SCAN_SPACING_BYTES
-    i = chunk.count
+    if 0 <= index < INT64_MAX:
+        _add_mark(extent, index + 1, chunk.end_offset)
+
+
+cdef int64_t _last_operation(ExtentChunk chunk) noexcept:
+    """Return its index, or -1 if the chunk has only COMMITs."""
+    cdef Cursor cursor
+    cdef Found found
+    cdef int64_t index = -1
+    cdef Py_ssize_t i = chunk.count
     while i and index < 0:
         i -= 1
         cursor = cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes)
         while _take_operation(&cursor, &found) > 0:
             index = max(index, found.index)
-    if 0 <= index < INT64_MAX:
-        _add_mark(extent, index + 1, chunk.end_offset)
+    return index
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

@@ -32,7 +32,7 @@ class LogLookup:
                uses_cache: bool = True) -> Source:
         """A tailing reader passes its `truncation_count`, so that it never continues in another history."""
     def is_known(self, index: object, last: int) -> TypeGuard[int]:
-        """Whether this is an index up to `last` that a kept extent has, so that it needs no other validation."""
+        """Whether this is an index up to `last` in the active segment or a kept extent, and so is valid."""
     def find(self, index: int) -> Entry | None:
         """Return an operation of a kept extent. After None, a Source finds it or says what is wrong."""
 

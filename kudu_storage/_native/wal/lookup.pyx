@@ -19,6 +19,7 @@ cdef enum:
     HINTS_AT_ONCE = 4096
     HINTED_BYTES_MIN = 4096         # Reading fewer bytes too many costs less than asking the log index.
     FIRST_READ_BYTES = 64 << 10     # An iterator's caller may want only a few entries.
+    RESUMING_BYTES_MIN = 16 << 10   # For a smaller cached batch, a reader stays in its file, where one part has many.
 
 cdef uint64_t _extent_clock = 0     # counts the uses of extents
 cdef list _kept_extents = []        # of all logs
@@ -117,7 +118,7 @@ cdef class LogLookup:
         return Source.__new__(Source, self, view, truncation_count, uses_cache)
 
     def is_known(self, index, last):
-        return type(index) is int and 0 < index <= last and self.extent_of(index) is not None
+        return type(index) is int and 0 < index <= last and (self.is_active(index) or self.extent_of(index) is not None)
 
     def find(self, int64_t index):
         cdef int64_t history = self.history()
@@ -130,7 +131,7 @@ cdef class LogLookup:
         if extent is None:
             return None
         extent.serves_lookups = True
-        cdef CachedBatch cached = self.cached(index) if extent.is_active else None
+        cdef CachedBatch cached = self.cached(index, False) if extent.is_active else None
         if cached is not None:
             cursor = cursor_of(cached.batch.bytes + ENTRY_HEADER_BYTES, cached.batch.body_bytes)
         else:
@@ -152,7 +153,18 @@ cdef class LogLookup:
         return count if self.truncations.page is None else count + kudu_load(&self.truncations.page.page.history)
 
     @cython.final
-    cdef CachedBatch cached(self, int64_t index):
+    cdef bint is_active(self, int64_t index) noexcept:
+        """Whether a written operation is in an unshared log's active segment, which log GC never removes."""
+        if self.writer is None or self.writer.is_foreign() or _is_shared(self.writer.core):
+            return False
+        cdef LogCore* core = self.writer.core
+        pthread_mutex_lock(&core.mutex)
+        cdef bint is_there = core.seen_open and 0 < core.seen_min_index <= index
+        pthread_mutex_unlock(&core.mutex)
+        return is_there
+
+    @cython.final
+    cdef CachedBatch cached(self, int64_t index, bint is_sequential):
         """Return the acknowledged batch of the cache that holds an operation, or None. Not for a forked child."""
         if self.writer is None:
             return None
@@ -161,8 +173,28 @@ cdef class LogLookup:
         core_lock(core)
         found.batch = cache_find(&core.cache, index)
         cdef bint is_written = found.batch != NULL and found.batch.serial <= core.written_serial
+        if is_written and is_sequential:
+            cache_note_read(&core.cache, index, found.batch.first_index + found.batch.count - 1, True)
         pthread_mutex_unlock(&core.mutex)
         return found if is_written else None
+
+    @cython.final
+    cdef int64_t hole_last(self, int64_t index) noexcept:
+        """Return up to which operation a reader that has missed the cache should read its file."""
+        cdef LogCore* core = self.writer.core
+        pthread_mutex_lock(&core.mutex)
+        cdef CacheSlot* slot = cache_next(&core.cache, index)
+        cdef int64_t last = INT64_MAX if slot == NULL or slot.size.bytes < RESUMING_BYTES_MIN else slot.first_index - 1
+        pthread_mutex_unlock(&core.mutex)
+        return last
+
+    @cython.final
+    cdef void note_miss(self, int64_t first, int64_t last) noexcept:
+        cdef LogCore* core = self.writer.core
+        pthread_mutex_lock(&core.mutex)
+        cache_note_use(&core.cache)
+        cache_note_read(&core.cache, first, last, False)
+        pthread_mutex_unlock(&core.mutex)
 
     @cython.final
     cdef Py_ssize_t count_up_to(self, int64_t index) except -1:
@@ -285,6 +317,7 @@ cdef class Source:
     cdef Extent extent                  # of the last read from a file
     cdef SegmentDescriptor descriptor
     cdef int64_t extent_history
+    cdef int64_t hole_last              # Up to this operation, it stays in that file.
     cdef int64_t valid_to               # the last operation that counts in the last part
 
     def __cinit__(self, LogLookup lookup not None, view, truncation_count, bint uses_cache):
@@ -372,11 +405,15 @@ cdef class Source:
             if not self.extent.is_active and not self.extent.serves_lookups:
                 _forget_extent(self.extent)
             self.extent = self.descriptor = None
-        # A reader stays in its file, where one part has many small batches.
-        cdef CachedBatch cached = self.lookup.cached(index) if self.uses_cache and self.extent is None else None
-        if cached is not None:
-            self.valid_to = cached.batch.first_index + cached.batch.count - 1
-            return cached
+        cdef bint has_cache = self.uses_cache and self.lookup.writer is not None
+        cdef CachedBatch cached
+        if has_cache:
+            if self.extent is None or index > self.hole_last:
+                cached = self.lookup.cached(index, True)
+                if cached is not None:
+                    self.valid_to = cached.batch.first_index + cached.batch.count - 1
+                    return cached
+                self.hole_last = self.lookup.hole_last(index)
         cdef Extent extent = self.extent
         cdef SegmentDescriptor descriptor = self.descriptor
         if extent is None:
@@ -392,9 +429,11 @@ cdef class Source:
                 self.lookup.keep(extent, history)
             self.extent, self.descriptor, self.extent_history = extent, descriptor, history
         self.valid_to = extent.last
-        chunk = self.lookup.read(extent, descriptor, index, last, max_bytes, &end)
+        chunk = self.lookup.read(extent, descriptor, index, min(last, self.hole_last) if has_cache else last, max_bytes, &end)
         if chunk is None:
             raise self.lookup.failure(extent, descriptor.fd, index, end.offset, end.found)
+        if has_cache:
+            self.lookup.note_miss(index, min(last, extent.last, _last_operation(chunk)))
         return chunk
 
 

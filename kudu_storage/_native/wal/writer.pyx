@@ -938,6 +938,8 @@ cdef class LogWriter:
         if batch != NULL and not unwritten and batch.serial > self.core.written_serial:
             batch_release(batch)
             batch = NULL            # what it replaces is what is acknowledged
+        if batch != NULL:
+            cache_note_read(&self.core.cache, index, batch.first_index + batch.count - 1, True)
         pthread_mutex_unlock(&self.core.mutex)
         if batch == NULL:
             return None
@@ -945,20 +947,35 @@ cdef class LogWriter:
         found.batch = batch
         return found
 
+    def cached_to(self, int64_t index, size_t max_bytes):
+        """Return the index up to which a read from `index`, of about `max_bytes`, would not miss the cache."""
+        if self.is_foreign():
+            raise self._foreign()
+        core_lock(self.core)
+        cdef BatchCache* cache = &self.core.cache
+        cdef size_t first = max(_slots_up_to(cache, index), <size_t> 1) - 1, position, size = 0
+        cdef int64_t last = index - 1
+        cdef CacheSlot* slot
+        for position in range(first, cache.count):
+            slot = _at(cache, position)
+            if slot.batch == NULL or slot.first_index - 1 > last or slot.batch.serial > self.core.written_serial \
+                    or size >= max_bytes:
+                break
+            last, size = max(last, _last(slot)), size + slot.batch.body_bytes
+        pthread_mutex_unlock(&self.core.mutex)
+        return last
+
     def wrote_plain(self, int64_t sequence):
         """Whether this writer knows that the closed segment replaces none of its own operations."""
         return sequence >= kudu_load(&self.core.plain_from_sequence)
 
     def evict(self, int64_t index):
-        """Evict the written batches up to `index`, which no reader will ask for soon. Returns the cache's size in bytes."""
-        cdef size_t cache_bytes
+        """Evict the written batches up to `index`, which no reader will ask for soon."""
         if self.is_foreign():
             raise self._foreign()
         pthread_mutex_lock(&self.core.mutex)
         cache_evict_to(&self.core.cache, min(index, self.core.written_index))
-        cache_bytes = self.core.cache.bytes
         pthread_mutex_unlock(&self.core.mutex)
-        return cache_bytes
 
     @property
     def state(self):

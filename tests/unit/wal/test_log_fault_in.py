@@ -11,6 +11,7 @@ from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
+from kudu_storage._native.wal.log_caches import LogCaches
 from kudu_storage.errors import BadChecksum, Collected, LogClosed, MissingOperations, NotFound, NotYetWritten
 from kudu_storage.protos import pb
 
@@ -29,6 +30,8 @@ class Model:
         self.path, self.rng, self.options = path, random.Random(seed), {**OPTIONS, **options}
         self.is_shared = "shared" in options
         self.contents, self.term, self.first = [None], 1, 1
+        self.followers = [1, 1, 1]      # the next index of each; they make holes in the cache
+        self.sizes = [0, 900, 17_000] if "segment_size" in options else [0, 900]
         self.open()
 
     def open(self):
@@ -49,7 +52,7 @@ class Model:
 
     def append(self):
         rng = self.rng
-        payloads = [rng.randbytes(8) * rng.choice([1, 1, 30]) + rng.randbytes(rng.choice([0, 900]))
+        payloads = [rng.randbytes(8) * rng.choice([1, 1, 30]) + rng.randbytes(rng.choice(self.sizes))
                     for _ in range(rng.choice([1, 1, 3, 9]))]
         messages = [replicate(self.term, index, payload=data) for index, data in enumerate(payloads, self.last + 1)]
         self.log.append_replicate(*messages, replace=True).wait()
@@ -73,7 +76,9 @@ class Model:
 
     def evict(self):
         if not self.is_shared:
-            self.log.writer.evict(self.some_index())
+            caches = LogCaches(self.rng.randint(0, self.log.stats()["cache_bytes"]))
+            caches.evict(self.log, self.rng.choice([0, self.some_index()]))
+            assert caches.used_bytes == self.log.stats()["cache_bytes"] <= caches.bytes_max
 
     def reopen(self):
         self.close()
@@ -97,6 +102,15 @@ class Model:
         for read in (log.get, log.read) if self.first > 1 else ():
             with pytest.raises(Collected):
                 read(self.first - 1)
+
+    def check_followers(self):
+        for number, count in enumerate([1, 3, 100]):
+            first = min(max(self.followers[number], self.first), self.last)
+            last = min(first + count - 1, self.last)
+            assert in_batches(self.log.read_batches(first, last, 1 << 30)) == self.contents[first:last + 1]
+            self.followers[number] = last + 1
+        stats = self.log.stats()
+        assert stats["cache_bytes"] <= stats["cache_bytes_max"]
 
     def check_older_iterator(self):
         if self.iterator is None:
@@ -128,8 +142,12 @@ class Model:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))])
-@pytest.mark.parametrize("options", [{}, {"compression": "lz4", "cache_size": "8KiB", "key": bytes(32)},
-                                     {"shared": True}], ids=["plain", "lz4, encrypted and cached", "shared"])
+@pytest.mark.parametrize("options", [
+    pytest.param({}, id="plain"),
+    pytest.param({"compression": "lz4", "cache_size": "8KiB", "key": bytes(32)}, id="lz4, encrypted and cached"),
+    pytest.param({"shared": True}, id="shared"),
+    pytest.param({"cache_size": "200KiB", "segment_size": "256KiB"}, id="large batches", marks=pytest.mark.slow),
+    pytest.param({"shared": True, "cache_size": "16KiB"}, id="shared and cached", marks=pytest.mark.slow)])
 def test_every_read_returns_the_true_contents(options, seed, tmp_path):
     with contextlib.closing(Model(tmp_path, seed, options)) as model:
         steps = {model.append: 40, model.replace: 5, model.truncate: 2, model.collect: 3, model.evict: 4,
@@ -138,6 +156,7 @@ def test_every_read_returns_the_true_contents(options, seed, tmp_path):
         for step in model.rng.choices(list(steps), list(steps.values()), k=500 if seed else 100):
             step()
             model.check_reads()
+            model.check_followers()
             model.check_older_iterator()
             model.check_older_view()
 
