@@ -152,7 +152,10 @@ class Comparison:
         self._member, self._applier, self._peers = member, applier, {}
         self._patience_s = member.raft.state.timing.election_timeout_us / 1e6
         self._interval_s = member.raft.state.timing.heartbeat_us / 1e6
-        self._led_index = self._opened_index
+        s = member.raft.state
+        # Its stored vote shows whether it may have led the present term. Earlier terms have left no such record.
+        followed_from = None if s.voted_for == self._me else dict(s.terms.spans()).get(s.term)
+        self._led_index = self._opened_index if followed_from is None else followed_from - 1
         self._is_refilled = member.raft.state.lacks_acknowledged
         member.raft.state.may_promote = partial(self._may_promote, member)
         if not self._state_index and not applier.hashes_first_state:

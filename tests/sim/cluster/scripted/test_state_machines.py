@@ -60,7 +60,8 @@ class Faulty:
     def apply(self, op):
         if self.fault == "hang":
             return self._apply_late(op)
-        if self.fault == "error" or (self.fault in ("old code", "old version") and op.payload.endswith(NEW_KIND)):
+        fails_alone = self.fault == "error" and not op.payload.endswith(REJECTED)      # All members fail at those.
+        if fails_alone or (self.fault in ("old code", "old version") and op.payload.endswith(NEW_KIND)):
             self.fault = None if self.fault == "error" else self.fault
             raise KeyError(op.index)
         if op.payload.endswith(REJECTED) and self.fault != "no check":
