@@ -9,12 +9,15 @@ All tables have three replicas, and all servers their default flags.
     scan         `kudu perf table_scan` of a table that loadgen has just filled
     java-scan    a scan of such a table by one thread of a Java client that has warmed up
     gap          the longest wait of a Java writer whose leader is killed (SIGKILL)
+    catch-up     from a restarted follower's first new operation until its log has those that it missed, which are
+                 three times --rows; a client writes batches of 100 rows all the while
     synced-load  load, with --log_force_fsync_all on both sides
     synced-row   row, with the same
 
 A figure is the median of the rounds, with the least and the greatest; a ratio is taken within each round. "CPU" is that
 of the three tablet servers together. "Loop" is the CPU time of our servers' main threads for each operation in a
 replica's log. Needs the real Kudu (`.ci/fetch-kudu`), and Java for `java-scan` and `gap`.
+With --earlier, the tablet servers of another build of this package take the place of Kudu's.
 """
 from __future__ import annotations
 
@@ -24,9 +27,12 @@ import os
 import re
 import statistics
 import subprocess
+import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import kudu_storage.client as kudu
@@ -35,6 +41,7 @@ from bench.shared.rounds import spread
 from kudu_storage.admin.membership import Membership
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.protos import message_class
 
 TABLETS = 4
@@ -43,9 +50,21 @@ SCANS = 3               # in a round
 WARM_UP_ROWS = 200
 WARM_UP_SCANS = 20
 CALL_SECONDS = 30.0
+POLL_SECONDS = 0.01
+LOAD_BATCH_ROWS = 100
 
 Figures = dict[str, float]
 Round = Callable[[], Figures]
+
+
+class EarlierTabletServer(oracle.OurTabletServer):
+    packages: Path
+
+    def _program(self) -> list[str]:
+        return [sys.executable, "-P", *super()._program()[1:]]      # -P keeps the checkout off the path.
+
+    def _environment(self) -> dict[str, str]:
+        return {**super()._environment(), "PYTHONPATH": str(self.packages)}
 
 
 class Side:
@@ -71,9 +90,9 @@ class Side:
         oracle.wait_for("the replicas to be deleted", lambda: not any(
             any((server.root / "wals").iterdir()) for server in self.cluster.tservers))
 
-    def fill(self, table: kudu.Table) -> tuple[int, float]:
+    def fill(self, table: kudu.Table, factor: int = 1) -> tuple[int, float]:
         """Rows, and loadgen's own measure of their seconds."""
-        threads, each = self.options.threads, self.options.rows // self.options.threads
+        threads, each = self.options.threads, factor * self.options.rows // self.options.threads
         output = self.cluster.loadgen(f"--table_name={table.name}", f"--num_threads={threads}",
                                     f"--num_rows_per_thread={each}", *self.options.loadgen_flag)
         return threads * each, number_in(output, r"time total\s*: (\S+) ms") / 1000
@@ -231,9 +250,55 @@ def killing(side: Side) -> Iterator[Round]:
         yield measure
 
 
+@contextlib.contextmanager
+def under_load(table: kudu.Table) -> Iterator[None]:
+    def write() -> None:
+        while not is_over.wait(POLL_SECONDS):
+            table.upsert_many((-key, 1, "x" * 32) for key in range(1, LOAD_BATCH_ROWS + 1))
+
+    is_over = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(write)
+        try:
+            yield
+        finally:
+            is_over.set()
+        writing.result()
+
+
+@contextlib.contextmanager
+def catching_up(side: Side) -> Iterator[Round]:
+    def wait_for_index(server: oracle.Server, tablet: str, index: int) -> float:
+        deadline = time.monotonic() + 4 * CALL_SECONDS
+        while time.monotonic() < deadline:
+            with contextlib.suppress(KuduStorageError):     # The server or its replica is still starting.
+                if side.last_index(server, tablet) >= index:
+                    return time.monotonic()
+            time.sleep(POLL_SECONDS)
+        raise AssertionError(f"the follower has not received operation {index}")
+
+    def measure() -> Figures:
+        with side.table(1) as table:
+            [tablet] = side.cluster.tablet_ids(table.name)
+            leader, had_index = side.leader(tablet), side.replicated([tablet])
+            follower = next(server for server in side.cluster.tservers if server is not leader)
+            follower.kill()
+            rows, _ = side.fill(table, 3)
+            missed_index = side.last_index(leader, tablet)
+            with under_load(table):
+                follower.start(f"--tserver_master_addrs={side.cluster.master_address}", wait_ready=False)
+                began, cpu = wait_for_index(follower, tablet, had_index + 1), process_cpu_seconds(leader.pid)
+                seconds = wait_for_index(follower, tablet, missed_index) - began
+                cpu = process_cpu_seconds(leader.pid) - cpu
+            side.cluster.checksums()
+            return {"million rows a second": rows / seconds / 1e6, "the leader's CPU, s": cpu}
+    yield measure
+
+
 SYNCED = ("--log_force_fsync_all",)
 PARTS = {"load": (loading, ()), "row": (single_rows, ()), "scan": (scanning, ()), "java-scan": (scanning_with_java, ()),
-         "gap": (killing, ()), "synced-load": (loading, SYNCED), "synced-row": (single_rows, SYNCED)}
+         "gap": (killing, ()), "catch-up": (catching_up, ()), "synced-load": (loading, SYNCED),
+         "synced-row": (single_rows, SYNCED)}
 
 
 def compare(name: str, options: argparse.Namespace) -> None:
@@ -245,15 +310,19 @@ def compare(name: str, options: argparse.Namespace) -> None:
         sides = []
         for rounds, our_count in ((real, 0), (ours, 3)):
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
-            cluster = stack.enter_context(
-                oracle.MiniCluster(programs(), directory, 3 - our_count, ours=our_count, tserver_flags=flags))
+            cluster = oracle.MiniCluster(programs(), directory, 3 - our_count, ours=our_count, tserver_flags=flags)
+            if options.earlier and rounds is real:
+                EarlierTabletServer.packages = options.earlier.resolve()
+                cluster.tservers = [EarlierTabletServer(programs(), one.folder, flags) for one in cluster.tservers]
+            stack.enter_context(cluster)
             client = stack.enter_context(kudu.connect(cluster.master_address))
             sides.append((rounds, stack.enter_context(part(Side(cluster, client, options)))))
         for _ in range(options.rounds):
             for rounds, measure in sides:
                 rounds.append(measure())
             sides.reverse()
-    print(f"{f'{name} ({load()})':<28}{'ours':<32}{'Kudu':<32}ours / Kudu")
+    peer = "earlier" if options.earlier else "Kudu"
+    print(f"{f'{name} ({load()})':<28}{'ours':<32}{peer:<32}ours / {peer}")
     for figure in ours[0]:
         columns = [[one[figure] for one in ours]]
         if figure in real[0]:
@@ -270,7 +339,10 @@ def main() -> None:
     parser.add_argument("--threads", type=int, default=2, help="of loadgen and table_scan")
     parser.add_argument("--loadgen-flag", action="append", default=[], help="e.g. --loadgen-flag=--flush_per_n_rows=50")
     parser.add_argument("--dir", type=Path, help="where the servers' directories are made")
+    parser.add_argument("--earlier", type=Path, help="a directory with the built packages of another commit")
     options = parser.parse_args()
+    if options.earlier and not (options.earlier / "kudu_storage").is_dir():
+        parser.error(f"{options.earlier} has no package kudu_storage")
     for name in options.only:
         compare(name, options)
 
