@@ -46,6 +46,12 @@ ADAPTED = [
     ("tests/unit/replay/test_archived_logs.py",
      'for sequence in 1, 2:\n        os.unlink(f"log/wal-{sequence:09d}")',
      'with Log.open("log") as log:\n        log.reset_archive()\n        assert log.gc().segments == 2'),
+    # These two set their faults up through private attributes, which the log's backend has now.
+    ("tests/unit/embedded/shared/test_shared_exit.py", "first._log._writer", "first._backend.writable().writer"),
+    ("tests/unit/embedded/shared/test_shared_processes.py", "first._log._files", "first._backend.writable()._files"),
+    # This one finds the extension modules by their file names, most of which now begin with an underscore.
+    ("tests/unit/native/test_pickling.py", 'root.rglob("[!_]*.so")',
+     '(*root.rglob("[!_]*.so"), *root.rglob("_extension.*.so"))'),
     # This one uses an argument that Python has only since 3.11.4.
     ("tests/local/test_backup.py", ', filter="data")', ")"),
     # This one does not quote Python's path, which has a space in the checks.
