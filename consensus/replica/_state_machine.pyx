@@ -2,8 +2,8 @@
 
 Hooks that the subclass provides: _fetch() for operations that the log cache lacks, _await() for a coroutine that apply()
 returns or a time slice that is in doubt, _respond_later() for the coroutine of a client's request, _failure_of() for
-apply()'s exceptions, _hash_state() for a check, _reached(), and _apply_guarded() in place of apply() while _is_guarded.
-It also sets _requests. Runs on one loop's thread and opens nothing.
+apply()'s exceptions, _hash_state() for a check, _retried() for a request that is not applied again, _reached(), and
+_apply_guarded() for apply() while _is_guarded. It also sets _requests. Runs on one loop's thread and opens nothing.
 """
 
 cdef extern from "Python.h":
@@ -155,7 +155,10 @@ cdef class ApplierBase:
         key = self._requests.admit(payload, index)
         if type(key) is bytes:
             response = encode_response(index, key)
-            return self._hash_state(index, response) if payload == CHECK_REQUEST else response
+            if payload == CHECK_REQUEST:
+                return self._hash_state(index, response)
+            self._retried(index)
+            return response
         try:
             result = apply(operation._after(HEADER_BYTES))
         except (Exception, asyncio.CancelledError) as error:

@@ -5,7 +5,7 @@
     response    the responder, its group id, the versions that it knows, and its outcomes from that first operation on
 
 Both are JSON lists. Their extras (outcome_file.F3) have the sender's `agreed_index`, the versions that were used, the
-end of its log, and the last operation that it may have acknowledged.
+end of its log, and the terms that it has led.
 
 C1  Up to `agreed_index`, this member's outcomes are those that count (replica/outcomes.V1).
 C2  An own error, a voter that differs, or the first use of a code version puts the member in doubt. It delivers no
@@ -22,6 +22,8 @@ C7  A learner is promoted only once it has agreed on the operations up to the ac
 C8  An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
     vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
     operation, it never becomes one, even after a restart, and its member stops as after an error of the machine.
+C9  Only the leader of an operation's term acknowledges it before it is agreed on. A later leader waits for that before
+    it responds to a retry. Each member records the terms that it has led, and counts those without a record as led.
 """
 from __future__ import annotations
 
@@ -29,12 +31,13 @@ import asyncio
 import contextlib
 import json
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
 from consensus.member.member import Member
+from consensus.raft.effects import Role, RoleChanged
 from consensus.raft.quorum import majority_size
 from consensus.replica import outcome_file
 from consensus.replica.outcome_file import ERRORS_STORED_MAX, MALFORMED, Stored, read_stored, write_stored
@@ -63,6 +66,7 @@ _ERRORS_KEPT_MAX: Final = 65_536
 _ERRORS_SENT_MAX: Final = 8192
 _OLD_RELEASE_RETRY_S: Final = 10.0
 _LEARNER_ATTEMPTS: Final = 8        # A learner that keeps up is at most this many election timeouts behind.
+_LED_TERMS_MAX: Final = 32
 _FOR_EVER: Final = 1 << 62
 _RESTORE: Final = "delete this member's directory and its state machine's files, and start it again"
 _FIRST_STATE: Final = "to begin with an existing state that has snapshots, start its member alone and add the others"
@@ -87,7 +91,7 @@ class _Peer:
     has_responded: bool = False
     is_examined: bool = False       # A task finds out whether it may be promoted.
     agreed_index: int | None = None     # None from earlier releases
-    led_index: int = _FOR_EVER      # It may have acknowledged the operations up to here.
+    led_terms: tuple[int, ...] = (_FOR_EVER,)       # It may have led these, and all before the first.
     matched_index: int = 0          # Its outcomes equal this member's up to here.
     promotable_index: int = 0       # It had agreed up to here when it was last examined.
     warned_index: int = 0
@@ -144,28 +148,30 @@ class Comparison:
         self.agreed_index = max(min(record.agreed_index, state_index), self._own.first - 1)
         self._wanted_index = self._doubted_index = 0
         self._owed_index = stored.owed_index if stored.owed_index <= self._opened_index else 0
+        self._led_terms, self._term = stored.led_terms, stored.term
         self._is_open, self._stored, self._former_group_id = True, stored, stored.group_id
         if self._is_on_disk or stored.diverged_index or earlier.last > max(self._opened_index, 1):
             await self.store()
 
     def begin(self, member: Member, applier: MachineApplier) -> None:
         self._member, self._applier, self._peers = member, applier, {}
-        self._patience_s = member.raft.state.timing.election_timeout_us / 1e6
-        self._interval_s = member.raft.state.timing.heartbeat_us / 1e6
         s = member.raft.state
-        # Its stored vote shows whether it may have led the present term. Earlier terms have left no such record.
-        followed_from = None if s.voted_for == self._me else dict(s.terms.spans()).get(s.term)
-        self._led_index = self._opened_index if followed_from is None else followed_from - 1
-        self._is_refilled = member.raft.state.lacks_acknowledged
-        member.raft.state.may_promote = partial(self._may_promote, member)
+        self._patience_s, self._interval_s = s.timing.election_timeout_us / 1e6, s.timing.heartbeat_us / 1e6
+        self._record_terms(s.term, led=range(self._term + 1, s.term + (s.voted_for == self._me)))
+        self._is_refilled = s.lacks_acknowledged
+        s.may_promote = partial(self._may_promote, member)
         if not self._state_index and not applier.hashes_first_state:
             self.record_first_state(None)
         self.progressed()
         self._host._spawn(self._run(member))
 
-    def role_changed(self, *, is_leader: bool) -> None:
-        if self._member is not None:
-            self._led_index = _FOR_EVER if is_leader else min(self._led_index, self._member.raft.state.terms.last_index)
+    def role_changed(self, change: RoleChanged) -> None:
+        self._record_terms(change.term - (change.role is Role.CANDIDATE),       # A candidate may yet win its term.
+                           led=[change.term] if change.role is Role.LEADER else [])
+
+    def _record_terms(self, last: int, *, led: Sequence[int]) -> None:
+        self._term = last
+        self._led_terms = tuple(sorted({*self._led_terms, *led[-_LED_TERMS_MAX:]}))[-_LED_TERMS_MAX:]
 
     def end(self) -> None:
         self._former_group_id, self._member = self._group_id(), None
@@ -182,7 +188,7 @@ class Comparison:
             stored = Stored(self._outcomes().newest(ERRORS_STORED_MAX), self.agreed_index,
                             self._is_open and self._is_on_disk, self.versions.known, self._diverged_index,
                             self._earlier if self._earlier.last > self.agreed_index else None, self.versions.uses,
-                            self.versions.first, self._group_id(), self._owed_index)
+                            self.versions.first, self._group_id(), self._owed_index, self._led_terms, self._term)
             if stored != self._stored:
                 await to_the_end(write_stored, self._path, stored, self._disk)
                 self._stored, self._has_warned = stored, False
@@ -249,6 +255,12 @@ class Comparison:
                 self.agreed_index = max(self.agreed_index, self._own.first - 1)
             self._own.add(index, outcome)
             self._doubt(index)
+
+    def record_retry(self, index: int) -> None:
+        if self._member is not None and self.agreed_index < index - 1:
+            terms = self._member.raft.state.terms
+            if (term := terms.term_at(index)) in self._led_terms and terms.term_at(self.agreed_index + 1) != term:
+                self._doubt(index - 1)      # The first attempt may have been another leader's (C9).
 
     async def settle(self, *, waits: bool) -> None:
         self._doubt(0)
@@ -387,7 +399,7 @@ class Comparison:
             peer.outcomes, extras = await self._fetch(member, name, [begin, last, self._doubted_index >= first],
                                                       is_first=not peer.has_responded, examines=examines)
             peer.agreed_index = int(extras.get("agreed_index", 0)) if extras else None
-            peer.led_index = int(extras.get("led_index", _FOR_EVER))
+            peer.led_terms = tuple(map(int, extras.get("led_terms") or [_FOR_EVER]))
         except NoSuchMethod:
             peer.outcomes, peer.agreed_index, peer.matched_index = Outcomes(_FOR_EVER, _FOR_EVER), None, last
             peer.is_behind = False
@@ -460,7 +472,7 @@ class Comparison:
                 if use.floor == version or use.op_index <= self.agreed_index}
         outcomes = content if isinstance(content, Outcomes) else Outcomes(1, 0)
         versions, plain = outcome_file.pack(self.versions.known, outcomes, agreed_index=self.agreed_index, uses=uses,
-                                            log_end=[*member.raft.state.terms.last], led_index=self._led_index,
+                                            log_end=[*member.raft.state.terms.last], led_terms=self._led_terms,
                                             **extras)
         return json.dumps([self._me, member.raft.state.origin.group_id, versions,
                            plain if content is outcomes else content]).encode()
@@ -558,9 +570,9 @@ class Comparison:
             return self._diverge(index, {}) if differ(outcome, earlier.at(index)) else end_of_likeness(earlier)
         until = own.last if index > earlier.last else min(own.last, max(earlier.first - 1, index))
         until = min(until, self._owed_index - 1) if index < self._owed_index else until
-        votes, silent, awaited, acknowledged = {}, [], [], {}
+        votes, silent, awaited, acknowledged, term = {}, [], [], {}, member.raft.state.terms.term_at(index)
         for name in voters:
-            peer = self._peers.get(name) or _Peer(led_index=self._led_index)
+            peer = self._peers.get(name) or _Peer(led_terms=self._led_terms)
             known = own if name == self._me else peer.outcomes if self.ask else Outcomes(_FOR_EVER, _FOR_EVER)
             if known is None or known.last < index:
                 silent.append(name)
@@ -569,7 +581,7 @@ class Comparison:
                 until = min(until, known.first - 1)
             else:
                 votes[name], until = known.at(index), min(until, end_of_likeness(known))
-                if votes[name] in (SUCCESS, UNKNOWN) and index <= peer.led_index:
+                if votes[name] in (SUCCESS, UNKNOWN) and (term in peer.led_terms or term < peer.led_terms[0]):
                     acknowledged[name] = votes[name]
         acknowledged = acknowledged or ({"its leader": SUCCESS} if index == self._owed_index else {})
         is_held = bool(awaited) or member.leader in silent

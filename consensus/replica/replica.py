@@ -809,7 +809,7 @@ class _Events:
 
     def role_changed(self, effect: fx.RoleChanged) -> None:
         self._replica._trail.role(effect)
-        self._replica._comparison.role_changed(is_leader=effect.role is fx.Role.LEADER)
+        self._replica._comparison.role_changed(effect)
         self._replica._watchers.wake()
 
     def voted(self, term: int, voted_for: str | None) -> None:

@@ -152,6 +152,9 @@ class Witness(Protocol):
     def record_version(self, index: int, version: int) -> bool:
         """Note that an operation has needed this code version. Returns whether later ones need not be noted."""
 
+    def record_retry(self, index: int) -> None:
+        """Note that this operation is responded to with the outcome of an earlier one."""
+
     async def settle(self, *, waits: bool) -> None:
         """Begin to resolve the doubt. With `waits`, return once it is resolved or the member has stopped."""
 
@@ -339,6 +342,10 @@ class MachineApplier(ApplierBase):
         return found.hex() if isinstance(found, bytes) else None if found is None else str(found)
 
     # -- the requests of clients (A5) ----------------------------------------------------------------------------------
+    def _retried(self, index: int) -> None:
+        if self._witness is not None and index > self.commits_until:
+            self._witness.record_retry(index)
+
     async def _respond_later(self, key: RequestKey, index: int, applying: Coroutine[Any, Any, Any]) -> bytes:
         return self._respond(key, index, await self._result_of(applying, index))
 

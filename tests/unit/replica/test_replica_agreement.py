@@ -12,7 +12,7 @@ from support.replicas.odd_members import Members, Odd, OddOnDisk
 from support.replicas.replica_group import TIMING
 from support.waiting import in_loop, until
 
-from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout
+from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout, connect
 from consensus.replica.outcome_file import ERRORS_STORED_MAX
 from kudu_storage.errors import ReplicaClosed
 
@@ -273,6 +273,62 @@ async def test_a_quota_outvotes_a_follower_that_lacks_it_and_needs_no_voter_that
         await group.stop(odd.name)
         await reject(leader, b"over a quota")
         await all_ready(group)
+
+
+@pytest.mark.parametrize("end", [crash, Members.stop])
+@pytest.mark.parametrize("is_elected", [False, True])
+@pytest.mark.parametrize("kind", [Odd, OddOnDisk])
+@in_loop
+async def test_a_quota_outvotes_a_follower_that_lacks_it_after_restarts_and_elections(tmp_path, kind, is_elected, end):
+    async with Members(tmp_path, kind=(kind := wrapping(kind))) as group:
+        leader = await group.leader()
+        odd, third = [name for name in group.replicas if name != leader.name]
+        await group.stop(third)
+        kind.is_full, group.replicas[odd].machine.is_full = True, False
+        with pytest.raises(Timeout):
+            await leader.propose(b"over a quota", timeout=5)
+        for name in leader.name, odd:
+            await end(group, name)
+            (machine := group.machine(name)).is_full = name != odd
+            await group.start(name, sm=machine)
+            await until(lambda: any(replica.is_leader for replica in group.replicas.values()))
+        elected = next(replica for replica in group.replicas.values() if replica.is_leader)
+        await elected.transfer_leadership(odd if is_elected else leader.name)
+        await group.start(third)
+        await group.stopped(group.replicas[odd])
+        await group.stop(odd)
+        await reject(await group.leader(), b"over a quota")
+
+
+@pytest.mark.parametrize("loses_record", [False, True])
+@in_loop
+async def test_a_former_leader_still_vouches_for_its_operations_after_a_restart(tmp_path, loses_record):
+    async with Members(tmp_path, kind=(kind := wrapping(Odd))) as group:
+        leader = await group.leader()
+        others = [replica for replica in group.replicas.values() if replica is not leader]
+        for replica in others:
+            replica.machine.delay_s = 1000
+        assert await leader.propose(b"x") == 1
+        await leader.transfer_leadership(others[0].name)
+        await (stop_and_forget if loses_record else crash)(group, leader.name)
+        await asyncio.gather(*[group.stop(replica.name) for replica in others])
+        await group.start(leader.name)
+        kind.is_full, group.replicas[leader.name].machine.is_full = True, False
+        full = [await group.start(replica.name) for replica in others]
+        await until(lambda: all("then start this member again" in str(replica.failure) for replica in full))
+
+
+@in_loop
+async def test_a_new_leader_responds_to_a_retry_only_once_its_outcome_is_agreed_on(tmp_path):
+    async with Members(tmp_path, kind=wrapping(Odd), wire=True) as group, connect(group.peers) as client:
+        leader = await group.leader()
+        quick, slow = [replica for replica in group.replicas.values() if replica is not leader]
+        leader.machine.delay_s = slow.machine.delay_s = 30
+        proposal = asyncio.ensure_future(client.apropose(b"x", timeout=100))
+        await until(lambda: quick.machine.values)
+        await leader.transfer_leadership(quick.name)
+        await group.stop(leader.name)
+        assert await proposal == 1 and slow.machine.values == ["x"]
 
 
 class Seeded(Odd):
