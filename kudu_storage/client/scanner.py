@@ -50,7 +50,7 @@ from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 
 if TYPE_CHECKING:
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
 
 _Table = TypeVar("_Table", bound=OpenTable)
 _Item = TypeVar("_Item")
-_Made = TypeVar("_Made")
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
 SELECTIONS: Final = {"leader": LEADER_ONLY, "closest": CLOSEST_REPLICA, "first": FIRST_REPLICA}
@@ -282,7 +281,8 @@ class Scanner(BaseScanner["Table"], ScanReads):
         self._creator = threading.get_ident()
         self._last_reader: int | None = None        # the thread that last began to read the cursor (U5)
         self._claimed: TableScan | None = None      # of the last cursor, once a reader has taken it over (U2)
-        self._failed_at: ScanPosition | None = None     # where a read of all rows began that returned none
+        self._read_from: ScanPosition | None = None     # where the last read of all rows began
+        self._failed_at: ScanPosition | None = None     # the same, if that read has returned no rows
         self._passes: WeakMembers[ScanPass] = WeakMembers()
         self._turn = threading.RLock()              # serializes the threads that share the scanner
         self._is_closed = False
@@ -410,23 +410,21 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all remaining rows as a list of tuples."""
-        return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples, lambda rows: rows)
+        return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples)
 
-    def _read_as(self, convert: Callable[[ScanResult], _Made]) -> _Made:
-        return self._read_all(lambda block: [block], lambda blocks: convert(ScanResult(self._spec.columns, blocks)))
-
-    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]],
-                  made_of: Callable[[list[_Item]], _Made]) -> _Made:
+    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]]) -> list[_Item]:
         """Read the remaining rows. After a failure the caller has none of them, so the position stays."""
         items: list[_Item] = []
         scan_pass = self._claim()
         if isinstance(scan_pass.scan, MergedScan):
-            self._failed_at = scan_pass.scan.position(scan_pass.unread_count)
+            self._failed_at = self._read_from = scan_pass.scan.position(scan_pass.unread_count)
         for block in scan_pass.blocks(may_pause=False):
             items += items_of(block)
-        made = made_of(items)
         self._failed_at = None
-        return made
+        return items
+
+    def _take_back(self) -> None:
+        self._failed_at = self._read_from
 
     @property
     def position(self) -> ScanPosition:
@@ -478,7 +476,7 @@ class Scanner(BaseScanner["Table"], ScanReads):
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:
         """Return all remaining rows in memory, in a form that any Arrow library can read."""
-        return self._read_as(lambda result: result)
+        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]))
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""
@@ -490,14 +488,6 @@ class Scanner(BaseScanner["Table"], ScanReads):
     def _streamed(self) -> Iterator[ColumnBlock]:
         """Claims nothing before the first block is wanted: DuckDB opens streams only to learn the schema."""
         yield from self._claim().blocks()
-
-    def to_dicts(self) -> list[dict[str, Any]]:
-        """Return all remaining rows as dicts by column name."""
-        return self._read_as(ScanResult.to_dicts)
-
-    def to_polars(self) -> Any:
-        """Return all remaining rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
-        return self._read_as(polars_frame)
 
     def to_pandas(self, index: str | None = None, coerce_float: bool = False, *,
                   dtype_backend: DtypeBackend | None = None) -> Any:

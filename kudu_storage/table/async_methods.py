@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -54,6 +54,7 @@ class AsyncScanReads:
 
     _resumed: ScanPosition | None
     _progress = ScanProgress()      # of the last pass that began
+    _holding_count = 0              # the calls that have read rows and not yet returned them
 
     @property
     def schema(self) -> Schema:
@@ -73,7 +74,7 @@ class AsyncScanReads:
         Raises:
             InvalidArgument: The scan is not ordered, or has neither been read nor resumed.
         """
-        if (position := self._progress.position or self._resumed) is None:
+        if (position := (None if self._holding_count else self._progress.position) or self._resumed) is None:
             raise InvalidArgument("this scan has no position, because it is not ordered or has not been read",
                                   advice="ordered(), and a read of its rows")
         return position
@@ -81,16 +82,21 @@ class AsyncScanReads:
     @contextlib.contextmanager
     def _position_held(self) -> Iterator[None]:
         """Show the last pass's progress only if the block succeeds, since the caller otherwise gets no rows."""
-        progress, self._progress = self._progress, ScanProgress()
-        yield
-        self._progress = progress
+        self._holding_count += 1
+        try:
+            yield
+        except BaseException:
+            self._new_progress()
+            raise
+        finally:
+            self._holding_count -= 1
 
-    async def _read_all(self, items_of: Callable[[ColumnBlock], list[_Made]]) -> list[_Made]:
-        items: list[_Made] = []
-        batches = self._batches(items_of)
+    async def _read_all(self, batches: AsyncIterable[_Made],
+                        items_of: Callable[[_Made], Iterable[_Object]]) -> list[_Object]:
+        items: list[_Object] = []
         with self._position_held():
             async for batch in batches:
-                items += batch
+                items += items_of(batch)
         return items
 
     def blocks(self) -> AsyncIterator[ColumnBlock]:
@@ -106,23 +112,23 @@ class AsyncScanReads:
 
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
-        blocks = await self._read_all(lambda block: [block])
+        blocks = await self._read_all(self.blocks(), lambda block: [block])
         return ScanResult(blocks[0].schema if blocks else self.schema, blocks)
 
     async def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all rows as a list of tuples."""
-        return await self._read_all(ColumnBlock.to_tuples)
+        return await self._read_all(self.xbatches(), iter)
 
     to_tuples = read_all_tuples
     """Another name of `read_all_tuples()`."""
 
     async def to_dicts(self) -> list[dict[str, Any]]:
         """Return all rows as dicts by column name."""
-        return await self._read_all(lambda block: ScanResult(block.schema, [block]).to_dicts())
+        return await self._read_all(self, lambda batch: batch.to_dicts())
 
     async def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
-        return await self._read_all(rows_of)
+        return await self._read_all(self._batches(rows_of), iter)
 
     async def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""

@@ -19,7 +19,7 @@ from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import Row, ScanResult, row_type
+from kudu_storage.table.result import Row, ScanResult, polars_frame, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Outcomes, RowRequest, TableBase
@@ -59,9 +59,29 @@ class ScanReads:
     def __iter__(self) -> Iterator[tuple[Any, ...]]:
         raise NotImplementedError
 
-    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
-        """Read and convert all rows. If that fails the caller has none of them, so a scanner's position stays."""
+    def to_arrow(self) -> ScanResult:
         raise NotImplementedError
+
+    def _take_back(self) -> None:
+        """Move the position back to where the last `to_arrow()` began."""
+        raise NotImplementedError
+
+    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
+        """Read and convert all rows. If that fails the caller has none of them, so the position stays."""
+        result = self.to_arrow()
+        try:
+            return convert(result)
+        except BaseException:
+            self._take_back()
+            raise
+
+    def to_dicts(self) -> list[dict[str, Any]]:
+        """Return the rows as dicts by column name."""
+        return self._read_as(lambda result: result.to_dicts())
+
+    def to_polars(self) -> Any:
+        """Return the rows as a polars.DataFrame. Raises MissingExtra if polars is not installed."""
+        return self._read_as(polars_frame)
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""

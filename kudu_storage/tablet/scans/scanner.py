@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import datetime
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, TypeVar, get_args
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -32,7 +32,7 @@ from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame, polars_frame
+from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 from kudu_storage.tablet.scans.open_scan import DELETED_COLUMN, OpenScan, Wanted
 from kudu_storage.tablet.scans.scan_cursor import ScanReading
@@ -43,7 +43,6 @@ from kudu_storage.tablet.stores.view import View
 if TYPE_CHECKING:
     from kudu_storage.table.protocols import ScannerProtocol
 
-_Made = TypeVar("_Made")
 BATCH_ROWS = 4096
 THREADS_MAX = 256
 ReadMode = Literal["latest", "snapshot", "read_your_writes"]
@@ -272,6 +271,7 @@ class Scanner(ScanBuilder, ScanReads):
         self._scan: OpenScan | None = None
         self._passage: ScanReading | None = None            # of has_more_rows() and next_batch()
         self._reading_in_use: ScanReading | None = None     # the one that handed out the last row
+        self._reading_before: ScanReading | None = None     # the same before the last read of all rows
         self._closed = False
 
     # -- reading -------------------------------------------------------------------------------------------------------
@@ -326,13 +326,13 @@ class Scanner(ScanBuilder, ScanReads):
         """Return all rows, or those that `next_batch()` left, as an object with `num_rows` that any Arrow library
         accepts.
         """
-        return self._read_as(lambda result: result)
-
-    def _read_as(self, convert: Callable[[ScanResult], _Made]) -> _Made:
         reading = self._whole()
-        made = convert(ScanResult(self.schema, reading.peek_all()))
+        result = ScanResult(self.schema, reading.peek_all())
         self._hand_out(reading)
-        return made
+        return result
+
+    def _take_back(self) -> None:
+        self._reading_in_use = self._reading_before
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """Like `to_arrow()`, but produce batches as the consumer asks for them. The stream outlives `close()`."""
@@ -354,14 +354,6 @@ class Scanner(ScanBuilder, ScanReads):
         """Encode `blocks()` in the columnar layout of Kudu's scan responses; see wire_blocks."""
         self._opened()
         return ColumnarResponses(self)
-
-    def to_dicts(self) -> list[dict[str, Any]]:
-        """Return `to_arrow()` as dicts by column name."""
-        return self._read_as(ScanResult.to_dicts)
-
-    def to_polars(self) -> Any:
-        """Return `to_arrow()` as a polars.DataFrame. Raises MissingExtra."""
-        return self._read_as(polars_frame)
 
     def to_pandas(self, dtype_backend: DtypeBackend | None = None, *, index: str | None = None,
                   coerce_float: bool = False) -> Any:
@@ -416,6 +408,8 @@ class Scanner(ScanBuilder, ScanReads):
             self._scan.close()
         if self._reading_in_use is not None:
             self._reading_in_use = self._reading_in_use.stopped()
+        if self._reading_before is not None:
+            self._reading_before = self._reading_before.stopped()
 
     def __repr__(self) -> str:
         state = "closed" if self._closed else "not open" if self._scan is None else "open"
@@ -485,6 +479,7 @@ class Scanner(ScanBuilder, ScanReads):
 
     def _hand_out(self, reading: ScanReading) -> None:
         """Mark all peeked blocks as returned to the caller."""
+        self._reading_before = reading.stopped() if reading is self._reading_in_use else self._reading_in_use
         reading.take_all()
         self._reading_in_use = reading
 
