@@ -58,7 +58,9 @@ Round = Callable[[], Figures]
 
 
 class EarlierTabletServer(oracle.OurTabletServer):
-    packages: Path
+    def __init__(self, directory: Path, flags: tuple[str, ...], packages: Path) -> None:
+        super().__init__(programs(), directory, flags)
+        self.packages = packages.resolve()
 
     def _program(self) -> list[str]:
         return [sys.executable, "-P", *super()._program()[1:]]      # -P keeps the checkout off the path.
@@ -312,8 +314,7 @@ def compare(name: str, options: argparse.Namespace) -> None:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir)))
             cluster = oracle.MiniCluster(programs(), directory, 3 - our_count, ours=our_count, tserver_flags=flags)
             if options.earlier and rounds is real:
-                EarlierTabletServer.packages = options.earlier.resolve()
-                cluster.tservers = [EarlierTabletServer(programs(), one.folder, flags) for one in cluster.tservers]
+                cluster.tservers = [EarlierTabletServer(one.folder, flags, options.earlier) for one in cluster.tservers]
             stack.enter_context(cluster)
             client = stack.enter_context(kudu.connect(cluster.master_address))
             sides.append((rounds, stack.enter_context(part(Side(cluster, client, options)))))

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common import hybrid_time
 from kudu_storage.common.arguments import text
-from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, Unsupported, WrongType
@@ -125,7 +124,7 @@ def _begin_log(roots: ServerRoots, tablet_id: str, schema: Schema, compression: 
     disk.sync_dir(str(directory.parent))
     with Log.open(directory, create=True, tablet_id=tablet_id, schema=schema, compression=compression,
                   disk=disk) as log:
-        log.append_replicate(no_op(first, from_micros(time.time_ns() // 1000)))
+        log.append_replicate(no_op(first, hybrid_time.now()))
         log.append_commit(no_op_commit(first)).wait()
 
 

@@ -1,12 +1,11 @@
 """Opens a scan of rows that are in this process: it checks the request, and fixes the view and the snapshot."""
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final
 
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common import hybrid_time
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.scans.open_scan import OpenScan
@@ -14,7 +13,7 @@ from kudu_storage.tablet.scans.scanner import ScanRequest
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 
-CLOCKS_DIFFER: Final = from_micros(1_000_000)
+CLOCKS_DIFFER: Final = hybrid_time.from_micros(1_000_000)
 
 
 class LocalOpener:
@@ -59,7 +58,7 @@ class LocalOpener:
         The result is then a little before now, to allow for replicas whose clocks are slightly behind.
         """
         kept_from = self._rows.coming_history_mark
-        if 2 * (latest - kept_from) >= from_micros(time.time_ns() // 1000) - kept_from:
+        if 2 * (latest - kept_from) >= hybrid_time.now() - kept_from:
             return latest
         try:
             now = self._clock.now()
