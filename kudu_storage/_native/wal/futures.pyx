@@ -84,6 +84,7 @@ cdef class FutureQueue:
     cdef readonly object futures
     cdef bint will_hurry            # Waiters.hurry() is scheduled, or wake() is running.
     cdef bint has_new_futures       # since the writer was last told to hurry
+    cdef object woken_context       # of the task whose step wake() is running
 
     def __init__(self, loop):
         self.loop = loop
@@ -115,7 +116,11 @@ cdef class Waiters:
     def future_of(self, Append token not None):
         """Return a future of the running loop that ends when the token is settled, or None if it is settled already."""
         cdef TokenFuture future = TokenFuture.__new__(TokenFuture)
-        future.token, future.loop, future._asyncio_future_blocking = token, get_running_loop(), True
+        # A task that wake() runs is known by its context. Before Python 3.12, asking for its loop is a system call.
+        cdef bint is_woken = self._binding is not None \
+            and PyThreadState_Get().context == <PyObject*> self._binding.woken_context
+        future.loop = self._binding.loop if is_woken else get_running_loop()
+        future.token, future._asyncio_future_blocking = token, True
         # The GIL is enough here, because nothing releases it before the future is in the queue.
         if self._writer is not None and self._binding is not None and self._binding.loop is future.loop:
             return self.enqueue(self._binding, future)
@@ -158,8 +163,10 @@ cdef class Waiters:
             for _ in range(len(queue.futures)):
                 if (future := queue.take_one(False)) is None:
                     break
+                queue.woken_context = future.context
                 future.resolve(True)
         finally:
+            queue.woken_context = None
             if context is not None:
                 PyContext_Enter(context)
 

@@ -3,6 +3,7 @@
 cdef enum:
     WAIT_SLICE_US = 100000          # how long a wait may hold up Ctrl-C
     AWAIT_POLL_MS = 2
+    FETCH_AHEAD_BYTES = 4096
     FOREVER_S = 1000000000          # timeouts above it are none
     IDS_BYTES_MAX = 20              # by which an entry of a shared log can grow when it gets its ids
     SHORT_BYTES_MAX = 16 << 10      # is copied to the kernel before another thread would be awake
@@ -349,7 +350,7 @@ cdef class LogWriter:
     cdef Append _append_payloads(self, const Payloads* payloads, uint64_t timestamp):
         """Returns None if the next index has changed meanwhile."""
         cdef Py_ssize_t i, count = payloads.count
-        cdef size_t body = 0, size
+        cdef size_t body = 0, size, fetched = FETCH_AHEAD_BYTES // 2
         cdef int64_t term = self.core.term, index
         cdef Batch* batch
         cdef uint8_t* out
@@ -378,6 +379,10 @@ cdef class LogWriter:
             size = _size_of(payloads, i)
             if index + i >= envelope.index_end or size != envelope.payload_bytes:
                 make_envelope(&envelope, term, index + i, timestamp, size)
+            # The memory of an evicted batch has long left the CPU's cache.
+            while fetched < min(<size_t> (out - batch.bytes) + FETCH_AHEAD_BYTES, body):
+                prefetch(batch.bytes + fetched)
+                fetched += CACHE_LINE_BYTES
             out = put_entry(out, &envelope, index + i, _data_of(payloads, i))
         batch.first_index = index
         batch.term = term
