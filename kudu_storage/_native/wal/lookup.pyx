@@ -11,6 +11,7 @@ Python runs only to open an extent, to read the log index and to describe an err
  L4  The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
  L5  A reader enters a kept extent only if the segment's path still names the same file. find() spares a closed segment that
      check, which costs as much as its read.
+ L6  No reader enters an active extent once its segment is closed. The segment is opened again, as a closed one.
 """
 
 cdef enum:
@@ -32,6 +33,11 @@ cdef int _forget_extent(Extent extent) except -1:
         extent.home = None
         _kept_extents.remove(extent)
     return 0
+
+
+cdef inline int _leave_extent(Extent extent) except -1:
+    """A pass over a long log must not fill the process with open files."""
+    return 0 if extent.is_active or extent.serves_lookups else _forget_extent(extent)
 
 
 cdef int _forget_extents(list extents, int64_t below_sequence) except -1:
@@ -221,15 +227,28 @@ cdef class LogLookup:
             return None
         cdef Extent extent = self.extents[count - 1]
         cdef LogCore* core
+        cdef bint is_current
         if extent.sequence < kudu_load(self.first_sequence):
             return None
-        if index > extent.last and extent.is_active and self.writer is not None:
+        if extent.is_active and self.writer is not None:
             core = self.writer.core
             core_lock(core)
-            if core.seen_open and core.seen_sequence == extent.sequence and self.history() == self.extents_history:
+            is_current = core.seen_open and core.seen_sequence == extent.sequence and self.history() == self.extents_history
+            if is_current:
                 extent.last, extent.end_offset = max(extent.last, core.written_index), core.seen_offset
             pthread_mutex_unlock(&core.mutex)
+            if not is_current:
+                _forget_extent(extent)      # L6
+                return None
         return extent if index <= extent.last else None
+
+    @cython.final
+    cdef int close_passed(self, int64_t index) except -1:
+        """Close the extent that ends just before an operation. A follower has a new Source for each of its reads."""
+        cdef Py_ssize_t count = self.count_up_to(index - 1)
+        if count and (<Extent> self.extents[count - 1]).last == index - 1:
+            _leave_extent(self.extents[count - 1])
+        return 0
 
     @cython.final
     cdef int keep(self, Extent extent, int64_t history) except -1:
@@ -401,9 +420,7 @@ cdef class Source:
     cdef object part_of_history(self, int64_t history, int64_t index, int64_t last, int64_t max_bytes):
         cdef SearchEnd end
         if self.extent is not None and (history != self.extent_history or not self.extent.first <= index <= self.extent.last):
-            # A pass over a long log must not fill the process with open files.
-            if not self.extent.is_active and not self.extent.serves_lookups:
-                _forget_extent(self.extent)
+            _leave_extent(self.extent)
             self.extent = self.descriptor = None
         cdef bint has_cache = self.uses_cache and self.lookup.writer is not None
         cdef CachedBatch cached
@@ -417,6 +434,7 @@ cdef class Source:
         cdef Extent extent = self.extent
         cdef SegmentDescriptor descriptor = self.descriptor
         if extent is None:
+            self.lookup.close_passed(index)
             extent = self.lookup.extent_of(index)
             descriptor = None if extent is None else extent.open(True)
             if descriptor is None:

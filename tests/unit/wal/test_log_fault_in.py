@@ -12,7 +12,15 @@ from support.wal.typed_entries import commit, replicate
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.log_caches import LogCaches
-from kudu_storage.errors import BadChecksum, Collected, LogClosed, MissingOperations, NotFound, NotYetWritten
+from kudu_storage.errors import (
+    BadChecksum,
+    Collected,
+    ForeignFile,
+    LogClosed,
+    MissingOperations,
+    NotFound,
+    NotYetWritten,
+)
 from kudu_storage.protos import pb
 
 OPTIONS = {"create": True, "durability": "os", "segment_size": "16KiB", "compression": "none", "cache_size": 0}
@@ -183,6 +191,28 @@ def test_a_pass_over_a_log_leaves_only_its_last_segment_open(log, tmp_path):
     assert len(set(open_segments(tmp_path))) == 1
     log.close()
     assert not open_segments(tmp_path)
+
+
+def test_followers_close_the_segments_that_they_have_passed(log, tmp_path):
+    for index in range(1, 101):
+        for lag in 0, 5:
+            log.read_batches(max(index - lag, 1), max(index - lag, 1), 1)
+    assert len(set(open_segments(tmp_path))) <= 2
+    follower = log.tail(101, timeout=0)
+    for index in range(101, 201):
+        log.append(payload(index)).wait()
+        assert bytes(next(follower)) == bytes(log.get(index)) == payload(index)
+    assert len(set(open_segments(tmp_path))) <= 2
+
+
+def test_a_segment_that_was_first_read_while_active_is_checked_as_a_closed_one(log, tmp_path):
+    path = tmp_path / f"wal-{log.segments()[-1].sequence:09d}"
+    assert next(log.payloads(100)) == payload(100)
+    log.append(bytes(20_000)).wait()
+    assert log.segments()[-1].first_index == 101
+    path.write_bytes(b"X" + path.read_bytes()[1:])
+    with pytest.raises(ForeignFile):
+        next(log.payloads(100))
 
 
 def test_no_reader_keeps_a_collected_segment_open(log, tmp_path):
