@@ -80,8 +80,9 @@ class LogReading(LogLookup):
         """Return an acknowledged operation. Raises Collected, CorruptionError, DiskError."""
         # A closed segment is opened even if the cache has the operation, so that find() serves the next lookups.
         owner = view()[1].owner_of(index)
+        source = self.source(view, uses_cache=owner is None or owner[0].is_open, is_sequential=False)
         entry: Entry
-        for entry in EntryIterator(self.source(view, uses_cache=owner is None or owner[0].is_open), index, index, 1):
+        for entry in EntryIterator(source, index, index, 1):
             return entry
         raise self.gone(index, view)
 

@@ -29,8 +29,11 @@ class LogLookup:
         """Close all segments, because they were truncated or are about to be recovered."""
     def close(self) -> None: ...
     def source(self, view: Callable[[], Any], truncation_count: int | None = None, *,
-               uses_cache: bool = True) -> Source:
-        """A tailing reader passes its `truncation_count`, so that it never continues in another history."""
+               uses_cache: bool = True, is_sequential: bool = True) -> Source:
+        """A tailing reader passes its `truncation_count`, so that it never continues in another history.
+
+        The cache keeps entries only for a reader that `is_sequential`.
+        """
     def is_known(self, index: object, last: int) -> TypeGuard[int]:
         """Whether this is an index up to `last` in the active segment or a kept extent, and so is valid."""
     def find(self, index: int) -> Entry | None:

@@ -120,8 +120,8 @@ cdef class LogLookup:
         self.is_closed = True
         _forget_extents(self.extents, INT64_MAX)
 
-    def source(self, view, truncation_count=None, *, uses_cache=True):
-        return Source.__new__(Source, self, view, truncation_count, uses_cache)
+    def source(self, view, truncation_count=None, *, uses_cache=True, is_sequential=True):
+        return Source.__new__(Source, self, view, truncation_count, uses_cache, is_sequential)
 
     def is_known(self, index, last):
         return type(index) is int and 0 < index <= last and (self.is_active(index) or self.extent_of(index) is not None)
@@ -332,6 +332,7 @@ cdef class Source:
     cdef readonly Truncations truncations
     cdef readonly int64_t truncation_count
     cdef bint uses_cache
+    cdef bint is_sequential
     cdef int64_t begin                  # the first index that was asked for, or -1; 0 if the reader continues another
     cdef Extent extent                  # of the last read from a file
     cdef SegmentDescriptor descriptor
@@ -339,8 +340,9 @@ cdef class Source:
     cdef int64_t hole_last              # Up to this operation, it stays in that file.
     cdef int64_t valid_to               # the last operation that counts in the last part
 
-    def __cinit__(self, LogLookup lookup not None, view, truncation_count, bint uses_cache):
-        self.lookup, self.view, self.truncations, self.uses_cache = lookup, view, lookup.truncations, uses_cache
+    def __cinit__(self, LogLookup lookup not None, view, truncation_count, bint uses_cache, bint is_sequential):
+        self.lookup, self.view, self.truncations = lookup, view, lookup.truncations
+        self.uses_cache, self.is_sequential = uses_cache, is_sequential
         if truncation_count is None:
             self.truncations._follow()
             self.begin, self.truncation_count = -1, kudu_load(&self.truncations.list.count)
@@ -426,7 +428,7 @@ cdef class Source:
         cdef CachedBatch cached
         if has_cache:
             if self.extent is None or index > self.hole_last:
-                cached = self.lookup.cached(index, True)
+                cached = self.lookup.cached(index, self.is_sequential)
                 if cached is not None:
                     self.valid_to = cached.batch.first_index + cached.batch.count - 1
                     return cached
@@ -450,7 +452,7 @@ cdef class Source:
         chunk = self.lookup.read(extent, descriptor, index, min(last, self.hole_last) if has_cache else last, max_bytes, &end)
         if chunk is None:
             raise self.lookup.failure(extent, descriptor.fd, index, end.offset, end.found)
-        if has_cache:
+        if has_cache and self.is_sequential:
             self.lookup.note_miss(index, min(last, extent.last, _last_operation(chunk)))
         return chunk
 

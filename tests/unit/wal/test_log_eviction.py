@@ -83,6 +83,14 @@ def test_scattered_reads_do_not_displace_recent_entries(new_log):
     assert cached(log) == list(range(41, 81))
 
 
+def test_getting_a_cached_entry_does_not_count_as_a_reader(new_log):
+    log = new_log()
+    for _ in range(50):
+        if append(log) > 30:
+            log.get(8)
+    assert cached(log) == list(range(11, 51))
+
+
 def test_lagging_followers_share_a_servers_limit_and_a_dead_peer_gets_little(new_log):
     caches, dead = LogCaches(CAPACITY * BATCH_BYTES), new_log()
     lags = {new_log(lag): lag for lag in (30, 3, 20)}
