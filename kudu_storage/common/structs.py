@@ -38,7 +38,8 @@ def _deferred(cls: Any, name: str, source_of: Callable[[Any], str]) -> Callable[
     """Return a method that replaces itself. Threads that race compile the same code, so it needs no lock."""
     def first_call(*arguments: Any, **named: Any) -> Any:
         scope: dict[str, Any] = {"_fields": fields(cls), "_set": object.__setattr__, "_MISSING": MISSING}
-        exec(source_of(cls), scope)
+        # exec() of a string makes Python forget an unhandled Ctrl-C, and exit with 1 instead of by SIGINT.
+        exec(compile(source_of(cls), "<string>", "exec"), scope)
         method = scope[name]
         method.__qualname__ = f"{cls.__qualname__}.{name}"
         setattr(cls, name, method)

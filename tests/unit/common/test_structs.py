@@ -2,6 +2,9 @@
 from __future__ import annotations
 
 import copy
+import signal
+import subprocess
+import sys
 from dataclasses import asdict, dataclass, field, replace
 
 import pytest
@@ -39,3 +42,18 @@ def outcomes_with(decorator):
 def test_a_struct_behaves_as_a_dataclass(frozen, eq):
     expected = list(outcomes_with(dataclass(slots=True, frozen=frozen, eq=eq)))
     assert list(outcomes_with(struct(frozen=frozen, eq=eq))) == expected
+
+
+def test_a_first_call_at_exit_keeps_the_status_of_an_interrupted_program():
+    program = """if True:
+        import atexit
+        from kudu_storage.common.structs import struct
+
+        @struct()
+        class Value:
+            first: int
+
+        atexit.register(Value, 1)
+        raise KeyboardInterrupt
+    """
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True).returncode == -signal.SIGINT
