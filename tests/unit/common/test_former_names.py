@@ -59,6 +59,14 @@ def test_a_pickled_schema_with_former_names_loads_in_a_new_process(tmp_path: Pat
     run_python(f"import pickle; assert pickle.loads({pickled!r}).names == ['id']", tmp_path)
 
 
+@pytest.mark.parametrize(("module", "former", "current"), [
+    ("stores.history", "History", "KeptHistory"), ("stores.history", "Age", "HistoryAge"),
+    ("maintenance.plans", "Item", "PlanItem")])
+def test_a_pickled_report_or_plan_can_name_its_parts_as_released(module: str, former: str, current: str) -> None:
+    module = f"kudu_storage.tablet.{module}"
+    assert pickle.loads(f"c{module}\n{former}\n.".encode()) is getattr(sys.modules[module], current)
+
+
 def test_loggers_keep_their_names() -> None:
     loggers = {name: {value.name for value in vars(importlib.import_module(name)).values()
                       if isinstance(value, logging.Logger)} for name, *logs in LINES if logs}
