@@ -40,7 +40,7 @@ cdef enum:
     MARK_OFFSET_BITS = 36           # The bits above them count operations from the extent's first.
     DENSE_MARKS_MAX = 1 << 20       # Further marks are at least MARK_SPACING_BYTES apart.
     MARK_SPACING_BYTES = 4096
-    SCAN_SPACING_BYTES = 768        # Parsing each smaller batch for its mark would slow a reader in order.
+    SCAN_SPACING_BYTES = 768        # after decompression. Parsing each smaller batch for its mark would slow a reader in order.
     FINGERPRINT_BYTES_MAX = 64
     GUESS_SLACK_BYTES = 256         # for batches that are a little larger than the previous ones
 
@@ -255,14 +255,15 @@ cdef void _mark_batches(Extent extent, ExtentChunk chunk) noexcept:
     """Extend the index over a chunk, and mark its end, where a reader in order goes on."""
     cdef Cursor cursor
     cdef Found found
-    cdef int64_t index = _last_operation(chunk), due_offset = 0
+    cdef int64_t index = _last_operation(chunk), span_bytes = SCAN_SPACING_BYTES        # since the last mark
     cdef Py_ssize_t i
     for i in range(chunk.count):
-        if chunk.batches[i].file_offset >= due_offset:
+        span_bytes += chunk.batches[i].data_bytes
+        if span_bytes >= SCAN_SPACING_BYTES:
             cursor = cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes)
             if _take_operation(&cursor, &found) > 0:
                 _add_mark(extent, found.index, chunk.batches[i].file_offset)
-                due_offset = chunk.batches[i].file_offset + SCAN_SPACING_BYTES
+                span_bytes = chunk.batches[i].data_bytes
     if 0 <= index < INT64_MAX:
         _add_mark(extent, index + 1, chunk.end_offset)
 

@@ -11,6 +11,7 @@ from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.messages.consensus_ops import prepare_ops
+from kudu_storage._native.wal.batch import drop_all, kept_bytes
 from kudu_storage._native.wal.log_caches import LogCaches
 from kudu_storage.errors import (
     BadChecksum,
@@ -263,6 +264,20 @@ def test_an_open_segment_that_was_cut_short_lacks_operations(log, tmp_path):
     os.truncate(tmp_path / "wal-000000001", 3000)
     with pytest.raises(MissingOperations):
         log.get(5)
+
+
+@pytest.mark.parametrize(("size", "batch"), [(10_000, 1), (1000, 64)])
+def test_the_result_of_get_does_not_retain_its_neighbours(size, batch, tmp_path):
+    with Log.open(tmp_path, create=True, durability="os", cache_size=0) as log:
+        for _ in range(64 // batch):
+            log.append_many([bytes(size)] * batch).wait()
+        assert list(log.payloads()) == [bytes(size)] * 64
+        drop_all()
+        entries = [log.get(index) for index in range(1, 65)]
+        before = kept_bytes()
+        assert list(map(bytes, entries)) == [bytes(size)] * 64
+        del entries
+        assert kept_bytes() - before < 2 * 64 * size
 
 
 def test_a_fraction_is_not_the_first_index_of_batches(log):
