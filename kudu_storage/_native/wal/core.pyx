@@ -100,6 +100,11 @@ cdef inline bint _is_wanted(const LogCore* core) noexcept nogil:
     return core.queue_first != NULL and core.queue_first.serial <= core.eager_serial
 
 
+cdef inline int64_t core_evictable(const LogCore* core) noexcept nogil:
+    """Return up to which index the files have what the cache has. Call with the mutex held."""
+    return min(core.written_index, core.unreplaced_index) if core.replacing_serial > core.written_serial else core.written_index
+
+
 cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexcept nogil:
     """Queues the batch (takes over the reference) and gives it its indexes; `schedule`: let the pool write it some time."""
     cdef size_t size = batch_memory(batch)
@@ -116,11 +121,15 @@ cdef AppendStatus core_append(LogCore* core, Batch* batch, bint schedule) noexce
             core.sharing.queued_count += batch.count
             kudu_add(&core.next_index, batch.count)
     elif batch.kind == ENTRY_REPLICATE:
+        if batch.first_index < core.next_index:
+            core.unreplaced_index = min(batch.first_index - 1, core.unreplaced_index) \
+                if core.replacing_serial > core.written_serial else batch.first_index - 1
+            core.replacing_serial = batch.serial
         kudu_store(&core.next_index, batch.first_index + batch.count)
         core.term = batch.term
         core.last_term = batch.term
         cache_put(&core.cache, batch)
-        cache_trim(&core.cache, core.written_index)
+        cache_trim(&core.cache, core_evictable(core))
     batch.next = NULL
     if core.queue_last == NULL:
         core.queue_first = batch
@@ -204,7 +213,7 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     core.queue_last = NULL
     core.sharing.queued_count = 0
     core.next_serial = core.written_serial + 1      # the tokens of before are told apart by their epoch
-    core.eager_serial = core.written_serial
+    core.eager_serial = core.replacing_serial = core.written_serial
     kudu_store(&core.next_index, core.written_index + 1)
     core.last_term = core.written_term
     # By serial, not by index: a replacement has the index of what is in the log.
@@ -270,7 +279,7 @@ cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil
         _note_durable(core)
     core.groups += 1
     core.batches_written += group.count
-    cache_trim(&core.cache, core.written_index)
+    cache_trim(&core.cache, core_evictable(core))
 
 
 cdef void _finish_shared_group(LogCore* core, Group* group) noexcept nogil:
@@ -291,7 +300,7 @@ cdef void _finish_shared_group(LogCore* core, Group* group) noexcept nogil:
     if core.queue_first == NULL:
         core.queue_last = NULL
     core.durable_serial = core.written_serial       # The page says what is durable. This only settles the tokens.
-    cache_trim(&core.cache, core.written_index)
+    cache_trim(&core.cache, core_evictable(core))
 
 
 cdef void _note_durable(LogCore* core) noexcept nogil:

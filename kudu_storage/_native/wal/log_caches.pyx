@@ -55,7 +55,7 @@ cdef class LogCaches:
         """Bring a share up to date, after one eviction if `evicts`. Returns whether a batch was evicted."""
         cdef LogCore* core = share.log._writer.core
         pthread_mutex_lock(&core.mutex)
-        cdef bint has_evicted = evicts and cache_evict_one(&core.cache, core.written_index)
+        cdef bint has_evicted = evicts and cache_evict_one(&core.cache, core_evictable(core))
         self.used_bytes += core.cache.bytes - share.bytes
         share.bytes = share.weight = core.cache.bytes
         if cache_has_unwanted(&core.cache):

@@ -365,7 +365,7 @@ cdef class Source:
         return part, self.valid_to
 
     def batches(self, first, last, max_bytes):
-        cdef int64_t end = min(last, INT64_MAX - 1)
+        cdef int64_t end = max(min(last, INT64_MAX - 1), -1)
         cdef Wanted wanted = Wanted(PyNumber_Index(first), max(min(max_bytes, INT64_MAX), 0), False)
         cdef list parts = []
         cdef ExtentChunk chunk

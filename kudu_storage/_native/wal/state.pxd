@@ -132,6 +132,8 @@ cdef struct LogCore:
     int64_t written_index           # with the kernel
     int64_t written_term
     int64_t written_serial          # tokens go by serials: indexes say nothing of COMMITs, and can be given again
+    int64_t replacing_serial        # of the last batch that replaces operations; queued if above written_serial
+    int64_t unreplaced_index        # No queued batch replaces the operations up to here.
     int64_t durable_index
     int64_t durable_term
     int64_t durable_serial

@@ -979,7 +979,7 @@ cdef class LogWriter:
         if self.is_foreign():
             raise self._foreign()
         pthread_mutex_lock(&self.core.mutex)
-        cache_evict_to(&self.core.cache, min(index, self.core.written_index))
+        cache_evict_to(&self.core.cache, min(index, core_evictable(self.core)))
         pthread_mutex_unlock(&self.core.mutex)
 
     @property

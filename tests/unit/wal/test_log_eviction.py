@@ -5,6 +5,7 @@ import contextlib
 import random
 
 import pytest
+from support.wal.typed_entries import replicate
 
 from kudu_storage import Log, LogCache
 from kudu_storage._native.wal.entries import CachedBatch
@@ -111,10 +112,13 @@ def test_lagging_followers_share_a_servers_limit_and_a_dead_peer_gets_little(new
     assert caches.used_bytes == 0
 
 
-def test_a_servers_limit_spares_unwritten_batches(new_log):
+@pytest.mark.parametrize("replaces", [False, True])
+def test_a_servers_limit_spares_unwritten_batches(new_log, replaces):
     log, caches = new_log(), LogCaches(0)
+    if replaces:
+        log.append_many([b"old", b"old"]).wait()
     log.writer.write_by_hand()
-    token = log.append(PAYLOAD)
+    token = log.append_replicate(replicate(2, 1, payload=PAYLOAD), replace=replaces)
     caches.evict(log, 1)
     assert log.writer.cached(1, unwritten=True) is not None
     token.wait()
