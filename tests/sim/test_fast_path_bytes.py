@@ -36,6 +36,7 @@ from sim.stack_node import TIMING, StackLoop
 
 NAMES = "abc"
 STEPS = 1500
+CACHED_COUNT = 32       # of the written operations
 UPDATE_NUMBERS = ("caller_term", "preceding_id.term", "preceding_id.index", "committed_index", "all_replicated_index")
 RESPONSE_NUMBERS = ("responder_term", "status.last_committed_idx", *(
     f"status.{which}.{part}" for which in ("last_received", "last_received_current_leader")
@@ -88,8 +89,7 @@ class Node(FakeOwner):
         self.endpoint.peers, self.endpoint.start = self, partial(asyncio.sleep, 0)
         self.transport = self.endpoint.transport(TABLET)
         self.disk = RecordingDisk()
-        self.log = Log.open(directory / name, create=True, disk=self.disk, durability=durability, queue_size="32KiB",
-                            cache_size="64KiB")
+        self.log = Log.open(directory / name, create=True, disk=self.disk, durability=durability, queue_size="32KiB")
         self.log.writer.write_by_hand()
         self.port = ReplicaLog(self.log, self.loop, LogMarks(), None, None)
         self.machine = FakeMachine(self.said)
@@ -202,6 +202,8 @@ def befall(nodes: dict[str, Node], random: Random, harm: float) -> None:
         random.choice(leaders).propose(payloads, sum(map(len, payloads)), None)
     elif lot < 0.4:
         node.log.writer.pump()
+        # The cache's own choice depends on its lookups, and the fast path does not make the same ones as the core.
+        node.log.writer.evict(node.log.writer.written_index - CACHED_COUNT)
         node.port._settle()
     elif busy:
         carry(random.choice(busy), nodes, random, harm)

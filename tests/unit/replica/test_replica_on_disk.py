@@ -271,7 +271,7 @@ async def test_a_transfer_resumes_and_outlasts_the_leaders_next_snapshots(tmp_pa
             for _ in range(4):
                 await leader.propose(os.urandom(12000))
                 await leader.snapshot()
-            assert len(group.directories(leader.name)) == 2
+            await until(lambda: len(group.directories(leader.name)) == 2)       # A thread removes the others.
             raise InvalidArgument("the part is lost")
 
     offsets = watch_parts(monkeypatch, disturb)
