@@ -18,7 +18,7 @@ from consensus.member.ports import Log, Slice
 from consensus.raft.effects import Replicate
 from kudu_storage.common.limits import KIB, MIB
 
-BYTES_PER_S: Final = 48 * MIB
+BYTES_PER_S: Final = 96 * MIB
 REQUEST_BYTES_MIN: Final = 400 * KIB        # each request costs a read of the log and a sync: smaller ones disturb more
 EARNED_BYTES_MAX: Final = 32 * MIB
 BUSY_S: Final = 0.1         # a group counts as busy for this long after its commit index advances
