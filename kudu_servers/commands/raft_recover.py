@@ -61,6 +61,9 @@ def _description(survivor: Survivor) -> Iterator[str]:
            f"the operations up to {survivor.last}{written}.")
     if survivor.lacks_acknowledged:
         yield "It has lost operations that it had acknowledged. A repair keeps its earlier files in set-aside/."
+    if (error := survivor.snapshot_error) is not None:
+        yield (f"{error.path}: {error.detail}. The member can start only with an intact state on disk. Run `raft "
+               "snapshot` before you add other members.")
     if others := [name for name in survivor.addresses if name != survivor.name]:
         yield f"The recovery removes {', '.join(others)} from the group."
     yield "Any later operation is lost, even if it was acknowledged."
@@ -107,5 +110,7 @@ def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
     if survivor.was_shortened:
         yield ("this member has lost a part of its log, and would not start with a state on disk that is ahead of the "
                "rest; recover another")
+    if survivor.snapshot_error is not None:
+        yield "this member's snapshot cannot be loaded; recover another"
     if survivor.diverged_index:
         yield f"this member has differed from the majority at operation {survivor.diverged_index}; recover another"

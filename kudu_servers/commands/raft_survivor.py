@@ -11,12 +11,13 @@ from consensus.replica.backups import tablet_ids_in
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.outcome_file import outcomes_path, read_stored, write_stored
 from consensus.replica.recovery import open_replica, tablet_id_of
-from consensus.replica.snapshots import read_snapshot, snapshot_path
+from consensus.replica.snapshot_directories import SnapshotDirectories
+from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.configs import config_record
 from consensus.transport.extras import put_origin
 from consensus.transport.names import Names
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.errors import InvalidArgument, LogLocked, NotFound
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, LogLocked, NotFound
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.files.key_providers import KeyProvider
@@ -53,6 +54,7 @@ class Survivor:
         self.addresses = {peer.peer_id: book.address(peer) for peer in self.config.peers}
         self.diverged_index = read_stored(outcomes_path(directory, self.tablet_id)).diverged_index
         snapshot = read_snapshot(snapshot_path(directory, self.tablet_id))
+        self.snapshot_error = self._error_in(snapshot)
         self.last = MINIMUM_OPID if snapshot is None else snapshot.last
         self.last_timestamp: int | None = None      # A snapshot has none.
         if is_dir(wal) and list_segments(wal):
@@ -89,6 +91,16 @@ class Survivor:
             put_origin(message, Origin(origin.incarnation, True, origin.founders, origin.group_id), names)
             write_consensus_metadata(metadata.path, message, disk=disk)
         return term
+
+    def _error_in(self, snapshot: StateSnapshot | None) -> CorruptionError | DiskError | None:
+        """Verify a snapshot's directory. A member with an intact state on disk can start without it."""
+        if snapshot is not None and snapshot.manifest is not None:
+            directories = SnapshotDirectories(snapshot_path(self._directory, self.tablet_id), self._disk)
+            try:
+                directories.verify(snapshot.manifest)
+            except (CorruptionError, DiskError) as error:
+                return error
+        return None
 
     def _open_log(self, path: str, begin: OpId) -> Log:
         try:

@@ -104,6 +104,31 @@ async def test_a_recovery_that_is_needless_or_loses_too_much_is_refused(tmp_path
         await recover(tmp_path / "a", "--force")
 
 
+@pytest.mark.parametrize("fault", ["corrupt", "missing"])
+@in_loop
+async def test_a_member_with_a_bad_file_in_its_snapshot_is_recovered_only_by_force(tmp_path, fault):
+    async with Operated(tmp_path, "ab", OnSqlite) as group, group.client() as client:
+        await client.apropose(b"x")
+        await healthy(client)
+        await client.asnapshot("a")
+        await asyncio.gather(*map(group.stop, "ab"))
+        await recover(tmp_path / "a", "--dry_run")
+        file = min(tmp_path.glob("a/snapshots/*/*"))
+        if fault == "missing":
+            file.unlink()
+        else:
+            file.write_bytes(file.read_bytes()[::-1])
+        for options in ["--dry_run"], []:
+            assert "snapshot cannot be loaded" in await recover(tmp_path / "a", *options, run=refusal)
+        assert f"{file}: this file of the snapshot is {fault}" in await recover(tmp_path / "a", "--force")
+        await group.start("a")
+        await healthy(client)
+        await client.asnapshot("a")
+        assert group.replicas["a"].machine.payloads() == [b"x"]
+        await group.stop("a")
+        await recover(tmp_path / "a", "--dry_run")
+
+
 @pytest.mark.parametrize("way", ["online", "offline", pytest.param("interrupted", marks=pytest.mark.slow)])
 @in_loop
 async def test_a_survivor_leads_in_a_later_term_than_any_that_it_has_missed(tmp_path, monkeypatch, way):
