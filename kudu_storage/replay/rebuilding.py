@@ -37,6 +37,7 @@ from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.wal.archive.history.continuation import Archive
+from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.reader import SegmentFile, list_segments
 from kudu_storage.wal.report import operations_text
 
@@ -203,8 +204,9 @@ class Rebuilding:
     def _write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions
                ) -> RebuildResult:
         report, writing = result.report, self._writing(files, options)
+        consumer_notes = _consumer_notes(files, options)
         if not self._is_new(files):
-            return self._as_itself(files, result, writing)
+            return self._as_itself(files, result, writing, consumer_notes)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
         is_named = self.table_name is not None or found.rows.table_name or report.table
@@ -217,7 +219,7 @@ class Rebuilding:
             f"{new.table_name}: {new.rows} rows, {done.rowsets} rowsets, {done.bytes} bytes",
             *_end_notes(report, files, options, _left_out_of(read)),
             "it is its own only voter, and cannot join the old tablet's peers",
-            *new.unknown, *([_BACK_UP_AGAIN] if self.has_archive else [])])
+            *new.unknown, *consumer_notes, *([_BACK_UP_AGAIN] if self.has_archive else [])])
 
     def _writing(self, files: TabletFiles, options: ReplayOptions) -> Writing:
         key = Writing.like(files).key
@@ -233,7 +235,7 @@ class Rebuilding:
             advice = "if no segment is missing, --allow-short-log rebuilds it as of its last operation"
             raise MissingOperations(outside, path=str(files.wal_dir), advice=advice if report.ends_before_at else None)
 
-    def _as_itself(self, files: TabletFiles, result: Replay, writing: Writing) -> RebuildResult:
+    def _as_itself(self, files: TabletFiles, result: Replay, writing: Writing, notes: Sequence[str]) -> RebuildResult:
         report = result.report
         _require_no_problem(report, files)
         assert result.tablet is not None
@@ -244,7 +246,7 @@ class Rebuilding:
         after = f" and {done.pending} pending operations" if done.pending else ""
         return _result(report, done.path, done.tablet_id, report.table, report.rows, [
             f"rebuilt in {done.path} (server {done.server_uuid}): {done.rowsets} rowsets, {done.bytes} bytes; "
-            f"its log begins with operation {done.first}{after}; rows and checksum are the same"])
+            f"its log begins with operation {done.first}{after}; rows and checksum are the same", *notes])
 
 
 def other_logs_note(archive: Archive, tablets: Sequence[TabletFiles]) -> str | None:
@@ -302,6 +304,13 @@ def _truncation_notes(options: ReplayOptions, last_index: int) -> Iterator[str]:
         if options.at is not None and options.at <= cut.timestamp and cut.kept_index <= last_index < cut.last_index:
             yield (f"it lacks {operations_text(last_index + 1, cut.last_index)}, which the log may have had at that "
                    f"time, and which a truncation removed at {time_text(cut.timestamp)}")
+
+
+def _consumer_notes(files: TabletFiles, options: ReplayOptions) -> list[str]:
+    """A rebuilt tablet has its rows in rowsets, so its log has none of the entries that a consumer has yet to read."""
+    logs = files.log_dir, options.continuation.surviving if options.continuation else None
+    return [f"its log is new, so it lacks the consumer {name} and any entries that this consumer had not committed"
+            for name in sorted({name for log in logs if log is not None for name in consumer_names(str(log))})]
 
 
 def _end_notes(report: ReplayReport, files: TabletFiles, options: ReplayOptions, left_out: LeftOut | None

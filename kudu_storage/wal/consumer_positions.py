@@ -10,10 +10,11 @@ C2  No position is above the next index. Positions move back before a truncation
 from __future__ import annotations
 
 import _thread
+import contextlib
 import errno
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
@@ -58,11 +59,24 @@ def consumer_file(directory: str, name: str) -> NumberFile:
         raise disk_error("cannot read the consumer's position", cause, path) from cause
 
 
+def consumer_names(directory: str) -> list[str]:
+    """Return the sorted names of a log's consumers, also of those whose files are unreadable. Raises DiskError."""
+    with _reading(directory):
+        names = sorted(name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX))
+    return [name for name in names if _NAME.fullmatch(name)]
+
+
 def consumer_files(directory: str) -> dict[str, NumberFile]:
     """Read the files of a log's consumers, by name. Raises DiskError."""
+    names = consumer_names(directory)
+    with _reading(directory):
+        return {name: NumberFile(consumer_path(directory, name)) for name in names}
+
+
+@contextlib.contextmanager
+def _reading(directory: str) -> Iterator[None]:
     try:
-        names = sorted(name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX))
-        return {name: NumberFile(consumer_path(directory, name)) for name in names if _NAME.fullmatch(name)}
+        yield
     except OSError as error:
         raise DiskError(f"cannot read the positions of the log's consumers: {error.strerror}",
                         path=error.filename or directory) from error

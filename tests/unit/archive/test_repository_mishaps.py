@@ -1,6 +1,7 @@
 """A repository with a discarded key, one bad copy of a segment, a reused table name, a wrong clock, or a full disk."""
 import errno
 import os
+import re
 import subprocess
 import sys
 from datetime import datetime
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.models.backed_up_service import Service, flip, moment
 
-from kudu_storage import Log, archive
+from kudu_storage import Log, archive, rebuild
 from kudu_storage.archive import access
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.hybrid_time import TimeAsGiven
@@ -230,6 +231,17 @@ def test_a_surviving_log_supplies_the_consumers_that_were_created_or_moved_back_
     archive.restore("safe", "shop", "out")
     with Log.open("out") as log:
         assert {name: lag.position for name, lag in log.consumers().items()} == {"ahead": 2, "back": 1, "new": 3}
+
+
+def test_a_restore_and_a_rebuild_of_a_tablet_name_the_consumers_that_its_new_log_lacks():
+    service = Service("tablet")
+    service.write(1)
+    with service.open() as tablet:
+        tablet.log.consumer("old").close()
+        service.back_up()
+        tablet.log.consumer("new").close()
+    for [result] in archive.restore("safe", "shop", "restored").results, rebuild("shop", "rebuilt"):
+        assert re.findall(r"lacks the consumer (\w+)", "\n".join(result.notes)) == ["new", "old"]
 
 
 def test_writes_that_the_log_has_lost_before_it_archived_them_count_as_lag(service):
