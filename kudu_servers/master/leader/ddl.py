@@ -70,8 +70,9 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
         _check_versions_enforced(leader, table.tablets)
     if message.HasField("new_table_name"):
         _check_free(leader, plan.table.name)
-    if plan.tablets and all(leader.flags[f"catalog_manager_check_ts_count_for_{verb}_table"]
-                            for verb in ("create", "alter")):
+    # Any other caller may rely on a prompt success, and on the tablets' starting later, as in Kudu.
+    if plan.tablets and pb.AlterationExtrasPB.FromString(message.SerializeToString()).waits_for_tablets \
+            and all(leader.flags[f"catalog_manager_check_ts_count_for_{verb}_table"] for verb in ("create", "alter")):
         check_can_add_range(leader, plan.table.num_replicas)
     dropped = await commit_alteration(leader, table, plan)
     response.table_id = table.id

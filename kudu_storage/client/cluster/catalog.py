@@ -144,7 +144,10 @@ class Catalog:
         request = pb.AlterTableRequestPB()
         request.table.table_id, request.table.table_name = table.id.encode(), table.name
         try:
-            await TableChange(self._masters, deadline).alter(request, fill(request))
+            features = fill(request)
+            if any(step.HasField("add_range_partition") for step in request.alter_schema_steps):
+                request.MergeFromString(pb.AlterationExtrasPB(waits_for_tablets=True).SerializeToString())
+            await TableChange(self._masters, deadline).alter(request, features)
         except ClusterError as error:
             if getattr(error, "repeated", False):
                 await self.until_altered(table.id, deadline)

@@ -9,15 +9,21 @@ from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 from support.servers.timed_tables import create_timed, row_days, write_days
 from support.waiting import wait_until
 
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import KuduTimedOut
+from kudu_storage.protos import pb
 from sim.cluster.scripted.test_retention import page_of, skip_days, span, until_ranges
 from sim.cluster.scripted.test_safe_restarts import only, rolling_restart
 
 
-def add_range(client):
+def with_new_range(client):
     alterer = client.new_table_alterer(client.table("t"))
     alterer.add_range_partition({"id": 10}, {"id": 20})
-    return alterer.alter()
+    return alterer
+
+
+def add_range(client):
+    return with_new_range(client).alter()
 
 
 def reserve(cluster, servers, size_bytes):
@@ -45,6 +51,20 @@ def test_a_range_waits_for_servers_and_its_table_stays_available(cluster, client
         assert keys_of(other.table("t")) == [1]
     cluster.restore()
     write_keys(add_range(client), [11])
+
+
+def test_the_range_of_a_kudu_client_is_accepted_at_once_and_starts_later(cluster, client):
+    async def alter():
+        await client.cluster.masters.call("AlterTable", request, Deadline(3), features)
+
+    create_ranged(client, "t", [(0, 10)])
+    lose_a_server(cluster)
+    request = pb.AlterTableRequestPB(table={"table_name": "t"})
+    features = with_new_range(client).put(request)
+    client.run(alter())
+    cluster.restore()
+    write_keys(client.table("t"), [1, 11])
+    assert keys_of(client.table("t")) == [1, 11]
 
 
 def test_one_full_disk_of_three_does_not_hold_a_range_back(cluster, client):
