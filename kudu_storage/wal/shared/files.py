@@ -24,7 +24,7 @@ from kudu_storage.background.threads import sleep
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, KuduStorageError, LogLocked, Unsupported
-from kudu_storage.fs.files.byte_locks import is_locked
+from kudu_storage.fs.files.byte_locks import is_locked, read_beside_locks
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.presence import exists
@@ -207,7 +207,7 @@ class SharedFiles:
             if known is not None and (known[0] == tail["generation"] or self.directory.lock.fd < 0):
                 return known
             with _reporting("cannot read the settings of the shared log", self.path):
-                stored = os.pread(self.directory.lock.fd, tail["settings_bytes"], tail["settings_offset"])
+                stored = read_beside_locks(self.directory.lock.fd, tail["settings_bytes"], tail["settings_offset"])
             if self.page.tail["generation"] == tail["generation"]:
                 self._known = tail["generation"], Settings.decode(stored, self.path, self.directory.key)
 
