@@ -6,6 +6,7 @@ directory (number_file.py), which Kudu ignores. Only a process that has the log 
 C1  An anchor moves forward only after the position is durable, so a crash never leads to entries that are gone.
 C2  No position is above the next index. Positions move back before a truncation, and when a log that has lost its tail
     is opened. Otherwise a consumer would skip the entries that reuse those indexes.
+C3  A consumer whose file is corrupt, or missing although the manifest names it, begins at the first retained entry.
 """
 from __future__ import annotations
 
@@ -22,8 +23,11 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common.arguments import text
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.log_warnings import warn
+from kudu_storage.wal.manifest import record_consumers, record_dropped_consumer, recorded_consumers
 from kudu_storage.wal.number_file import NumberFile
 
 _PREFIX: Final = ".kudu-storage.consumer."
@@ -60,10 +64,10 @@ def consumer_file(directory: str, name: str) -> NumberFile:
 
 
 def consumer_names(directory: str) -> list[str]:
-    """Return the sorted names of a log's consumers, also of those whose files are unreadable. Raises DiskError."""
+    """Return the sorted names of a log's consumers, also of those whose files are lost (C3). Raises DiskError."""
     with _reading(directory):
-        names = sorted(name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX))
-    return [name for name in names if _NAME.fullmatch(name)]
+        names = {name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX)}
+    return sorted(filter(_NAME.fullmatch, names | recorded_consumers(directory)))
 
 
 def consumer_files(directory: str) -> dict[str, NumberFile]:
@@ -102,6 +106,19 @@ def recover_position(file: NumberFile, position: int, disk: Disk) -> None:
         file.number = position
 
 
+def warn_of_lost_position(file: NumberFile) -> None:
+    warn(f"{file.path} is missing or has no intact position, so its consumer begins at the first retained entry; "
+         "drop_consumer() removes a consumer")
+
+
+def remove_consumer(directory: str, name: str, disk: Disk) -> None:
+    """Durably remove a consumer, whose file may be missing. Raises DiskError."""
+    record_dropped_consumer(directory, name, disk)
+    if exists(path := consumer_path(directory, name), follow_symlinks=False):
+        disk.unlink(path)
+    disk.sync_dir(directory)
+
+
 class ConsumerPositions:
     """The consumers of an open log. It is thread-safe."""
 
@@ -112,26 +129,30 @@ class ConsumerPositions:
         self._anchors: dict[str, Anchor] = {}
         self._uncertain: set[str] = set()       # A commit has failed, so the file may hold a higher position.
         for name, file in self._files.items():
-            # A file without a record was being created, or is corrupt. Its consumer begins at the first entry.
-            if not 0 < file.number <= next_index:
-                recover_position(file, next_index if file.number else first_index, disk)
+            if not file.number:
+                warn_of_lost_position(file)
+                recover_position(file, first_index, disk)
+            elif file.number > next_index:
+                recover_position(file, next_index, disk)
             else:
                 sync_file(file.path, disk)      # A process may have died between the write and the sync (W8).
             self._anchors[name] = anchors.register(max(file.number, first_index), f"consumer {name}")
         if self._files:
             disk.sync_dir(directory)
+            record_consumers(directory, self._files, disk)
 
     def files(self) -> dict[str, NumberFile]:
         return self._files.copy()
 
-    def position(self, name: str, first_position: Callable[[], int]) -> int:
-        """Return a consumer's position. A new one is stored with `first_position()`, while log GC cannot run."""
+    def position(self, name: str, from_index: int | None, start_index: Callable[[int | None], int]) -> int:
+        """Return a consumer's position. A new one begins at `start_index(from_index)`, while log GC cannot run."""
         with uninterrupted, self._lock:
             if name not in self._files:
-                file, position = consumer_file(self._directory, name), first_position()
+                file, position = consumer_file(self._directory, name), start_index(from_index)
                 file.write(position, self._disk)
                 self._anchors[name] = self._registry.register(position, f"consumer {name}")
                 self._files[name] = file
+                record_consumers(self._directory, self._files, self._disk)
             return self._files[name].number
 
     def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:
@@ -171,10 +192,8 @@ class ConsumerPositions:
     def drop(self, name: str) -> None:
         """Durably remove a consumer. Raises NotFound or DiskError."""
         with uninterrupted, self._lock:
-            path = self._file(name).path
-            if os.path.exists(path):        # It does not if only the sync failed before.
-                self._disk.unlink(path)
-            self._disk.sync_dir(self._directory)
+            self._file(name)
+            remove_consumer(self._directory, name, self._disk)
             del self._files[name]
             self._anchors.pop(name).release()
 

@@ -10,6 +10,7 @@ M2  Records count only if they have the epoch of the first one. Each recovery an
 M3  It has the name of a temporary file. So Kudu and earlier releases, which would not keep M1, remove it before they
     change the log.
 M4  A manifest that is corrupt or unreadable counts as none. One that must shrink and cannot be written is removed.
+M5  It names the log's consumers, so that a lost position does not look like a dropped consumer. M1 holds for them too.
 """
 from __future__ import annotations
 
@@ -18,6 +19,7 @@ import enum
 import errno
 import os
 import struct
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.crc32c import crc32c
@@ -30,8 +32,8 @@ from kudu_storage.fs.files.presence import exists, status_of
 from kudu_storage.wal.log_warnings import warn
 
 __all__ = ["MANIFEST_NAME", "UNFINISHED_SEQUENCE", "WAY_OUT", "LogManifest", "Position", "encode_manifest",
-           "read_log_manifest", "record_failed_sync", "record_recovery", "record_start", "record_sync",
-           "record_truncation", "remove_manifest"]
+           "read_log_manifest", "record_consumers", "record_dropped_consumer", "record_failed_sync", "record_recovery",
+           "record_start", "record_sync", "record_truncation", "recorded_consumers", "remove_manifest"]
 
 WAY_OUT: Final = ("restore a backup, or replace the replica if it has peers; otherwise kudu-storage wal repair --out "
                   "DIR copies what is intact, and can fill the gaps from another copy of the log")
@@ -41,6 +43,8 @@ _FIELDS: Final = struct.Struct("<5qQ")
 _SLOT_BYTES: Final = 64
 _RECORDS_BYTES: Final = 512
 _FILE_BYTES: Final = 4096       # btrfs would need space for each write to a shorter file.
+_NAMES_HEAD: Final = struct.Struct("<II")       # the size and the CRC of the consumers' names
+_NAMES_BYTES_MAX: Final = 1 << 20       # That is over 30,000 consumers. A longer list counts as corrupt.
 _UNWRITABLE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EACCES, errno.EPERM, errno.ELOOP)
 
 
@@ -48,7 +52,8 @@ class _Slot(enum.IntEnum):
     START = 0
     WRITER = 1
     FAILED_SYNC = 2
-    SYNCED = 3      # The later slots are of this kind too, and belong to the native writer.
+    SYNCED = 3      # Slots 4 to 7 are of this kind too, and belong to the native writer.
+    CONSUMERS = 8   # The names fill the rest of the file, and belong to no epoch.
 
 
 class Position(NamedTuple):
@@ -90,16 +95,28 @@ class LogManifest(NamedTuple):
 # -- reading -----------------------------------------------------------------------------------------------------------
 def read_log_manifest(directory: str | os.PathLike[str], name: str = MANIFEST_NAME) -> LogManifest | None:
     """Return the manifest of a log that may be in use, or None (M4). Raises DiskError for lack of descriptors."""
+    return _decode(_read(os.path.join(directory, name), 0, _RECORDS_BYTES))
+
+
+def recorded_consumers(directory: str) -> set[str]:
+    """Return the consumers that the manifest names (M5). Raises DiskError for lack of descriptors."""
+    data = _read(_path(directory), _RECORDS_BYTES, _NAMES_BYTES_MAX)
+    size, checksum = _NAMES_HEAD.unpack_from(data.ljust(_NAMES_HEAD.size, b"\0"))
+    names = data[_NAMES_HEAD.size:_NAMES_HEAD.size + size]
+    return set(names.decode(errors="replace").split()) if crc32c(names) == checksum else set()
+
+
+def _read(path: str, offset: int, size: int) -> bytes:
     try:
-        fd = os.open(os.path.join(directory, name), os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         try:
-            return _decode(os.pread(fd, _RECORDS_BYTES, 0))
+            return os.pread(fd, size, offset)
         finally:
             os.close(fd)
     except OSError as error:
         if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
-            return None
-        raise disk_error("cannot read the log's manifest", error, _path(directory)) from error
+            return b""
+        raise disk_error("cannot read the log's manifest", error, path) from error
 
 
 def _path(directory: str | os.PathLike[str]) -> str:
@@ -150,7 +167,8 @@ def record_recovery(directory: str, recovered: LogManifest, disk: Disk) -> None:
     shrinks = previous is not None and (recovered.first_sequence != previous.first_sequence
                                         or recovered.synced[:2] < previous.synced[:2]
                                         or (previous.synced.op_index > 0 and not previous.synced.sequence))
-    _write_or_remove(directory, encode_manifest(recovered), disk, sync=shrinks, flags=os.O_CREAT)
+    size = _RECORDS_BYTES if exists(_path(directory)) else _FILE_BYTES      # The consumers stay (M5).
+    _write_or_remove(directory, encode_manifest(recovered)[:size], disk, sync=shrinks, flags=os.O_CREAT)
 
 
 def record_start(directory: str, sequence: int, index: int, disk: Disk) -> None:
@@ -170,7 +188,7 @@ def record_truncation(directory: str, index: int, disk: Disk) -> None:
     narrowed = manifest._replace(
         epoch=manifest.epoch + 1, synced=Position(op_index=min(index, manifest.synced.op_index)),
         closed=None if manifest.closed is None else Position())
-    _write_or_remove(directory, encode_manifest(narrowed), disk, sync=True)
+    _write_or_remove(directory, encode_manifest(narrowed)[:_RECORDS_BYTES], disk, sync=True)
 
 
 def record_sync(directory: str, before: LogManifest | None, end: Position, disk: Disk) -> None:
@@ -187,6 +205,28 @@ def record_failed_sync(directory: str, disk: Disk) -> None:
             _write(directory, _record(manifest.epoch, Position()), _Slot.FAILED_SYNC, disk)
 
 
+def record_consumers(directory: str, names: Iterable[str], disk: Disk) -> None:
+    """Add consumers whose files are durable. Never raises."""
+    with contextlib.suppress(DiskError):
+        recorded = recorded_consumers(directory)
+        if (wanted := recorded.union(names)) != recorded:
+            _write(directory, _encode_names(wanted), _Slot.CONSUMERS, disk)
+
+
+def record_dropped_consumer(directory: str, name: str, disk: Disk) -> None:
+    """Call it before the consumer's file is removed."""
+    if read_log_manifest(directory) is None:
+        remove_manifest(directory, disk)
+    else:
+        _write_or_remove(directory, _encode_names(recorded_consumers(directory) - {name}), disk, sync=True,
+                         slot=_Slot.CONSUMERS)
+
+
+def _encode_names(names: Iterable[str]) -> bytes:
+    data = " ".join(sorted(names)).encode()
+    return _NAMES_HEAD.pack(len(data), crc32c(data)) + data
+
+
 def remove_manifest(directory: str, disk: Disk) -> None:
     """Durably remove the manifest, if there is one. Call it before the whole log is deleted."""
     if exists(_path(directory), follow_symlinks=False):
@@ -194,9 +234,10 @@ def remove_manifest(directory: str, disk: Disk) -> None:
         disk.sync_dir(directory)
 
 
-def _write_or_remove(directory: str, data: bytes, disk: Disk, *, sync: bool, flags: int = 0) -> None:
+def _write_or_remove(directory: str, data: bytes, disk: Disk, *, sync: bool, flags: int = 0,
+                     slot: _Slot = _Slot.START) -> None:
     try:
-        _write(directory, data, _Slot.START, disk, sync=sync, flags=flags)
+        _write(directory, data, slot, disk, sync=sync, flags=flags)
     except DiskError as error:
         if error.errno not in _UNWRITABLE:
             raise

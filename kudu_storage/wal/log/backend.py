@@ -434,7 +434,8 @@ class WritableBackend(FileBackend):
         with self.mutex:
             self.require_open()
             self.require_directory()
-            return self.positions.position(name, lambda: self.start_index(from_index, self.writer.written_index))
+            return self.positions.position(name, from_index,
+                                           lambda index: self.start_index(index, self.writer.written_index))
 
     def commit_consumer(self, name: str, index: int, timestamp: int) -> None:
         def is_current() -> bool:

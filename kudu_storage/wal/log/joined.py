@@ -204,13 +204,13 @@ class JoinedBackend(WritableBackend):
 
     # -- consumers -----------------------------------------------------------------------------------------------------
     def consumer_position(self, name: str, from_index: int | None) -> int:
-        def first_position() -> int:
+        def start_index(index: int | None) -> int:
             self.anchors.restore_floor()
-            return self.start_index(from_index, self.writer.written_index)
+            return self.start_index(index, self.writer.written_index)
 
         self.require_open()
         self.require_directory()
-        return self.positions.position(name, first_position)
+        return self.positions.position(name, from_index, start_index)
 
     @contextlib.contextmanager
     def idle_consumer(self, name: str) -> Iterator[None]:

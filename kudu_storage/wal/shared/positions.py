@@ -9,9 +9,15 @@ from collections.abc import Callable
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import NotFound
-from kudu_storage.fs.files.presence import exists
-from kudu_storage.wal.consumer_positions import consumer_file, consumer_files
+from kudu_storage.wal.consumer_positions import (
+    consumer_file,
+    consumer_files,
+    consumer_names,
+    remove_consumer,
+    warn_of_lost_position,
+)
 from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.manifest import record_consumers
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.shared.layout import Lock
 from kudu_storage.wal.shared.locks import Locks
@@ -27,13 +33,16 @@ class SharedPositions:
     def files(self) -> dict[str, NumberFile]:
         return consumer_files(self._directory)
 
-    def position(self, name: str, first_position: Callable[[], int]) -> int:
+    def position(self, name: str, from_index: int | None, start_index: Callable[[int | None], int]) -> int:
         if (file := consumer_file(self._directory, name)).number:
             self._make_durable(file)
             return file.number
         with self._locks.holding(Lock.RETENTION):
             if not (file := consumer_file(self._directory, name)).number:
-                file.write(first_position(), self._disk)
+                if is_lost := name in consumer_names(self._directory):
+                    warn_of_lost_position(file)
+                file.write(start_index(None if is_lost else from_index), self._disk)
+                record_consumers(self._directory, [name], self._disk)
             return file.number
 
     def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:
@@ -52,8 +61,8 @@ class SharedPositions:
         self._existing(name).write(position, self._disk)
 
     def drop(self, name: str) -> None:
-        self._disk.unlink(self._existing(name).path)
-        self._disk.sync_dir(self._directory)
+        self._existing(name)
+        remove_consumer(self._directory, name, self._disk)
 
     def move_back(self, next_index: int, write: Callable[[NumberFile, int, Disk], None] = NumberFile.write) -> None:
         """A failed commit may still reach the disk, but its position is in the page cache too."""
@@ -65,8 +74,10 @@ class SharedPositions:
 
     def make_durable(self) -> None:
         """Sync the positions that were read before, since log GC is about to rely on them (consumer_positions.C1)."""
-        for file in self.files().values():
+        stored = {name: file for name, file in self.files().items() if file.number}
+        for file in stored.values():
             sync_file(file.path, self._disk)
+        record_consumers(self._directory, stored, self._disk)       # Release 0.5 has recorded none.
 
     def _make_durable(self, file: NumberFile) -> None:
         """Its writer may have died before the sync."""
@@ -75,7 +86,7 @@ class SharedPositions:
         self._disk.sync_dir(self._directory)
 
     def _existing(self, name: str) -> NumberFile:
-        if not (file := consumer_file(self._directory, name)).number and not exists(file.path):
+        if not (file := consumer_file(self._directory, name)).number and name not in consumer_names(self._directory):
             raise NotFound(f"the log has no consumer named {name!r}", path=self._directory,
                            advice=", ".join(self.files()) or None)
         return file

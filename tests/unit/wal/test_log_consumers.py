@@ -169,6 +169,32 @@ def test_a_corrupt_position_repeats_entries_and_skips_none(tmp_path):
     assert found == {1, 4, 7}
 
 
+@pytest.mark.parametrize("shared", [False, True])
+@pytest.mark.parametrize("lose", [os.unlink, lambda path: os.truncate(path, 0)])
+def test_a_consumer_that_has_lost_its_position_misses_no_entry(tmp_path, caplog, shared, lose):
+    with Log.open(tmp_path, shared=shared, **SMALL) as log:
+        fill(log, 61)
+        commit_up_to(log, 3)
+        log.truncate_after(60)
+    lose(tmp_path / FILE)
+    with Log.open(tmp_path, shared=shared, **SMALL) as log:
+        log.gc()
+        with log.consumer("mail", from_index=61, timeout=0) as mail:
+            assert indexes(mail) == list(range(1, 61))
+    wait_until(lambda: "begins at the first retained entry" in caplog.text)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_consumer_without_its_file_can_be_dropped(tmp_path, shared):
+    with Log.open(tmp_path, shared=shared, **SMALL) as log:
+        for name in "mail", "other":
+            log.consumer(name).close()
+        os.unlink(tmp_path / FILE)
+        log.drop_consumer("mail")
+    with Log.open(tmp_path, shared=shared) as log:
+        assert list(log.consumers()) == ["other"]
+
+
 def test_a_commit_is_synced_before_it_returns(tmp_path):
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk, durability="os") as log:
@@ -176,7 +202,7 @@ def test_a_commit_is_synced_before_it_returns(tmp_path):
         before = len(disk)
         commit_up_to(log, 1)
         kinds = [call[0] for call in disk.calls()[before:] if call[0] in ("write", "sync", "sync_dir")]
-        assert kinds == ["write", "sync", "sync_dir", "write", "sync"]
+        assert kinds == ["write", "sync", "sync_dir", "write", "write", "sync"]     # The manifest needs no sync.
 
 
 def test_other_programs_see_the_lag_and_a_repair_keeps_the_position(tmp_path):
