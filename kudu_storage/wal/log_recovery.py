@@ -27,6 +27,7 @@ from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
 )
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import pb
 from kudu_storage.wal.log_inspection import Found, Scanned, surveyed
 from kudu_storage.wal.log_warnings import warn
@@ -37,7 +38,7 @@ from kudu_storage.wal.manifest import (
 )
 from kudu_storage.wal.reader import FOOTER_MAGIC, Segment
 from kudu_storage.wal.retention import SegmentFacts
-from kudu_storage.wal.segment_rewrite import TEMPORARY_PREFIX, rewrite_segment
+from kudu_storage.wal.segment_rewrite import PENDING_TRUNCATION, TEMPORARY_PREFIX, rewrite_segment
 from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 from kudu_storage.wal.survey import DOUBT
 
@@ -90,6 +91,10 @@ def _recover(directory: str, disk: Disk, tablet_id: bytes | None) -> Recovered:
                         sync_file(segment.path, disk)
             raise
         record_recovery(directory, found.new_manifest(), disk)
+        if exists(os.path.join(directory, PENDING_TRUNCATION)):
+            from kudu_storage.wal.lineage import settle_truncation  # A log starts faster without JSON.
+
+            settle_truncation(directory, recovered.segments, recovered.last.index, disk)
         return recovered
 
 
@@ -109,7 +114,7 @@ def begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recover
 
 def _remove_temporaries(directory: str, disk: Disk) -> None:
     for name in os.listdir(directory):
-        if name.startswith(TEMPORARY_PREFIX) and name != MANIFEST_NAME:
+        if name.startswith(TEMPORARY_PREFIX) and name not in (MANIFEST_NAME, PENDING_TRUNCATION):
             disk.unlink(os.path.join(directory, name))
 
 

@@ -26,34 +26,46 @@ from kudu_storage.wal.segment_writers import writer_id_of
 
 
 def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bool = False) -> None:
-    """Remove every entry above `index`. Raises CorruptionError, DiskError.
+    """Remove every entry above `index`. The caller then recovers the log. Raises CorruptionError, DiskError.
 
     An archived log keeps its first segment even if that becomes empty. It would otherwise lose its id, and have nothing
     with which to tell its archive.
     """
-    from kudu_storage.wal.lineage import Truncation, add_truncation  # A log starts faster without JSON.
+    from kudu_storage.wal import lineage  # A log starts faster without JSON.
 
     is_archived = is_archived or exists(os.path.join(directory, ARCHIVE_RECORD))
     record_truncation(directory, index, disk)
     _remove_replaced(directory, index, disk)
-    writer_ids, sequence, last_index = set(), 0, index
+    truncation = lineage.Truncation(now(), index, *_extent_above(directory, index))
+    is_announced = lineage.announce_truncation(directory, truncation, disk)
     followed = False                # by a segment that stays: then its number must stay too, if with nothing in it
     for file in reversed(files := list_segments(directory)):
         with open_segment(file.path) as segment:
             rest = _rest_of(segment, index)
             if not rest.cut and rest.max_index is not None:
                 break               # its operations are at or below the index, so all that count before it are
-            writer_ids.add(writer_id_of(segment.header))
             if rest.cut:
-                sequence, last_index = segment.sequence, max(last_index, facts_of(segment).last_index or 0)
                 if not (rest.entries or followed or (is_archived and file is files[0])):
                     disk.unlink(file.path)
                     disk.sync_dir(directory)
                     continue
                 _replace(segment, rest, disk)
         followed = True
-    add_truncation(directory, Truncation(now(), index, last_index, sequence,
-                                         tuple(sorted(writer_ids))), disk)
+    if not is_announced:        # The truncation may have freed some space.
+        lineage.add_truncation(directory, truncation, disk)
+
+
+def _extent_above(directory: str, index: int) -> tuple[int, int, tuple[int, ...]]:
+    """Return the last index, the first segment with an operation above `index`, and the writers from there on."""
+    last_index, sequence, writer_ids = index, 0, set()
+    for file in reversed(list_segments(directory)):
+        with open_segment(file.path) as segment:
+            if (own_last := facts_of(segment).last_index) is not None:
+                if own_last <= index:
+                    break
+                last_index, sequence = max(last_index, own_last), segment.sequence
+            writer_ids.add(writer_id_of(segment.header))
+    return last_index, sequence, tuple(sorted(writer_ids))
 
 
 def _remove_replaced(directory: str, index: int, disk: Disk) -> None:

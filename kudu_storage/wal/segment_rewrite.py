@@ -14,6 +14,8 @@ from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.reader import Segment
 
 TEMPORARY_PREFIX: Final = ".kudutmp."
+# Kudu and earlier releases remove this file before they append, as they do the manifest. See lineage.py.
+PENDING_TRUNCATION: Final = f"{TEMPORARY_PREFIX}pending-truncation"
 
 
 def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], disk: Disk, *,
