@@ -23,7 +23,7 @@ from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import ReplayOptions
-from kudu_storage.replay.point_in_time import CLOCK_RAN_AHEAD
+from kudu_storage.replay.point_in_time import CLOCK_RAN_AHEAD, MAYBE_TRUNCATED
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
 from kudu_storage.wal.archive.deletion import parse_deletion
 from kudu_storage.wal.archive.history import History, Route
@@ -241,6 +241,10 @@ class RestoredLogs:
             raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
                                     f"operation, at {time_text(end.timestamp)}",
                                     advice="`archive restore --allow-short-log` restores what is left")
+        if (lack := next((note for note in result.notes if MAYBE_TRUNCATED in note), None)) \
+                and not options.allow_short_log:
+            raise MissingOperations(f"the log cannot be restored exactly: {lack}",
+                                    advice="`archive restore --allow-short-log` restores it without them")
         self.warnings += [note for note in result.notes if note.startswith(CLOCK_RAN_AHEAD)]
         return result
 

@@ -17,6 +17,7 @@ from kudu_storage.wal.reader import SegmentFile, open_segment
 from kudu_storage.wal.report import operations_text
 
 CLOCK_RAN_AHEAD: Final = "the clock ran ahead"
+MAYBE_TRUNCATED: Final = "which the log may have had at that time"
 _CLOCK_SLACK: Final = from_micros(1_000_000)       # A replica's operations have the times of their leader's clock.
 
 

@@ -27,10 +27,10 @@ from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.metadata import load_metadata
-from kudu_storage.replay.new_log import is_plain_log, rebuild_log
+from kudu_storage.replay.new_log import NewLog, is_plain_log, rebuild_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
 from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
-from kudu_storage.replay.point_in_time import LeftOut, left_out_notes
+from kudu_storage.replay.point_in_time import MAYBE_TRUNCATED, LeftOut, left_out_notes
 from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, remove_rebuilt
 from kudu_storage.replay.recovered_rows import settled_rows
@@ -38,6 +38,7 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.consumer_positions import consumer_names
+from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.reader import SegmentFile, list_segments
 from kudu_storage.wal.report import operations_text
 
@@ -188,7 +189,7 @@ class Rebuilding:
                           on_segment=lambda done, total: self.progress(RebuildProgress("writing", done, total)))
         return _result(report, new.path, None, None, len(new.indexes), [
             f"rebuilt in {new.path} as a log with the entries {new.indexes[0]} to {new.indexes[-1]}",
-            *_end_notes(report, files, options, new.left_out), *_truncation_notes(options, new.indexes[-1]),
+            *_end_notes(report, files, options, new.left_out), *_truncation_notes(files, options, new),
             *(f"the consumer {name} continues at entry {position}" for name, position in new.consumers.items())])
 
     def _replay(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
@@ -299,11 +300,17 @@ def _left_out_of(read: ReadReplica | None) -> LeftOut | None:
     return LeftOut(read.replayer.left_out_index, read.replayer.left_out_timestamp, last[1])
 
 
-def _truncation_notes(options: ReplayOptions, last_index: int) -> Iterator[str]:
-    for cut in options.continuation.route.branch.truncations if options.continuation else ():
-        if options.at is not None and options.at <= cut.timestamp and cut.kept_index <= last_index < cut.last_index:
-            yield (f"it lacks {operations_text(last_index + 1, cut.last_index)}, which the log may have had at that "
-                   f"time, and which a truncation removed at {time_text(cut.timestamp)}")
+def _truncation_notes(files: TabletFiles, options: ReplayOptions, new: NewLog) -> Iterator[str]:
+    """Say so if the entry after the last one was truncated, and nothing shows that it was appended after the time."""
+    archived, last_index = options.continuation, new.indexes[-1]
+    if (at := options.at) is None:
+        return
+    cuts = {*read_truncations(str(files.wal_dir)), *(archived.truncations if archived else ())}
+    cut = min((cut for cut in cuts if at <= cut.timestamp and cut.kept_index <= last_index), default=None)
+    known_until = new.left_out.timestamp if new.left_out else archived.route.end_timestamp if archived else 0
+    if cut is not None and last_index < cut.last_index and not at <= known_until < cut.timestamp:
+        yield (f"it lacks {operations_text(last_index + 1, cut.last_index)}, {MAYBE_TRUNCATED}, and which a truncation "
+               f"removed at {time_text(cut.timestamp)}")
 
 
 def _consumer_notes(files: TabletFiles, options: ReplayOptions) -> list[str]:

@@ -141,7 +141,8 @@ def read_records(home: Location) -> tuple[list[Record], list[str]]:
             raise NewerVersion("the backup was made by a newer version", path=str(path), advice="that version")
         else:
             records.append(Record.from_json(stored))
-    return records, corrupt
+    # Backups that ran at the same time have one number. The one that began last has all that the others promise.
+    return sorted(records, key=lambda record: (record.number, record.started)), corrupt
 
 
 class Choice(NamedTuple):

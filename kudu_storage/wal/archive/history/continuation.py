@@ -86,6 +86,8 @@ class Archive:
             result = continuation_of(backup, _explained(route, tablet_id), until)
         result.other_timelines = [str(branch.timeline.location) for branch in history.current(until)
                                   if branch is not route.branch and not route.branch.contains(branch)]
+        result.truncations = {cut for branch in history.branches for cut in branch.truncations
+                              if branch is route.branch or branch.has_directory_of(route.branch)}
         result.surviving = next(filter(None, (_log_in(root, tablet_id) for root in self._surviving)), None)
         return result
 

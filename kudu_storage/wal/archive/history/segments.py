@@ -33,6 +33,7 @@ from kudu_storage.wal.archive.history.routes import (
 )
 from kudu_storage.wal.archive.history.stored_timeline import SPOILT, StoredTimeline
 from kudu_storage.wal.find_operation import find_operation
+from kudu_storage.wal.lineage import Truncation
 from kudu_storage.wal.log_inspection import ENTRY_HEADER_BYTES, Found
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import Problem, error_class
@@ -67,6 +68,7 @@ class Continuation:
         is_cut: Whether that problem only means that the archive's end is missing.
         other_timelines: The archive's other histories of the log.
         surviving: The log's own directory, if one was given.
+        truncations: Those of the route's directory, also where they began a later branch.
     """
 
     route: Route
@@ -75,6 +77,7 @@ class Continuation:
     is_cut: bool = False
     other_timelines: list[str] = field(default_factory=list)
     surviving: Path | None = None
+    truncations: set[Truncation] = field(default_factory=set)
 
     @property
     def files(self) -> list[SegmentFile]:
