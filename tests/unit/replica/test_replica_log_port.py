@@ -122,6 +122,18 @@ def ported(tmp_path: Path) -> Iterator[Callable[[Callable[[Port], Awaitable[None
     yield run
 
 
+def test_a_batch_that_fits_only_into_an_empty_queue_waits_for_queued_commits(ported: Any) -> None:
+    async def test(port: Port) -> None:
+        port.propose(1, 1, b"small")
+        await port.write()
+        port.port.append_commits(port.port.applicable(1, 1).runs)
+        room = port.port.append(2, [Run(1, 2, 2)], Proposed([bytes(2000)], 99), 77)
+        await port.write()
+        await room
+        port.propose(1, 2, bytes(2000))
+    ported(test, queue_size="1KiB")
+
+
 def test_one_report_covers_everything_that_one_sync_made_durable(ported: Any) -> None:
     async def test(p: Port) -> None:
         p.append(Run(1, 1, 1, Kind.NO_OP))
