@@ -10,7 +10,7 @@ import contextlib
 import errno
 import os
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -76,37 +76,53 @@ def read_truncations(log_directory: str, name: str = TRUNCATIONS_NAME) -> tuple[
 
 # -- writing, for callers that have locked the log. Each raises DiskError if the disk has failed. ----------------------
 def announce_truncation(log_directory: str, truncation: Truncation, disk: Disk) -> bool:
-    """Durably store a truncation that is about to begin. Returns False if the disk has no space for that."""
-    return _store(log_directory, PENDING_TRUNCATION, [truncation], disk) is None
+    """Durably store the list of truncations as it will be after this one. Returns False for lack of space."""
+    path = os.path.join(log_directory, PENDING_TRUNCATION)
+    with _if_possible():
+        data = encode_checked([*read_truncations(log_directory), truncation][-_TRUNCATIONS_MAX:])
+        with replacing(path, disk, temporary=os.path.join(log_directory, f"{TEMPORARY_PREFIX}truncations")) as fd:
+            disk.write(fd, data, 0, path)
+        disk.sync_dir(log_directory)
+        return True
+    return False
 
 
 def settle_truncation(log_directory: str, segments: Sequence[SegmentFacts], last_index: int, disk: Disk) -> None:
-    """Record what the announced truncation has removed, given the recovered log."""
-    for cut in read_truncations(log_directory, PENDING_TRUNCATION):
-        if cut.kept_index < last_index:     # It was interrupted, so it has emptied only whole segments.
-            cut = cut._replace(kept_index=last_index,
-                               sequence=max(facts.sequence for facts in segments if facts.last_index) + 1)
-        if cut.kept_index < cut.last_index:
-            add_truncation(log_directory, cut, disk)
-    disk.unlink(os.path.join(log_directory, PENDING_TRUNCATION))
+    """Record what the announced truncation has removed, given the recovered log. It reuses that file's space."""
+    path = os.path.join(log_directory, PENDING_TRUNCATION)
+    *earlier, cut = read_truncations(log_directory, PENDING_TRUNCATION) or [None]
+    if cut is not None and max(last_index, cut.kept_index) < cut.last_index:
+        with _if_possible():
+            if cut.kept_index < last_index:     # It was interrupted, so it has emptied only whole segments.
+                sequence = max(facts.sequence for facts in segments if facts.last_index) + 1
+                cut = cut._replace(kept_index=last_index, sequence=sequence)
+                _overwrite(path, encode_checked([*earlier, cut]), disk)
+            disk.rename(path, os.path.join(log_directory, TRUNCATIONS_NAME))
+            disk.sync_dir(log_directory)
+            return
+        warn_of_unrecorded_truncation(log_directory)
+    disk.unlink(path)
     disk.sync_dir(log_directory)
 
 
-def add_truncation(log_directory: str, truncation: Truncation, disk: Disk) -> None:
-    """Durably record a truncation that has happened."""
-    truncations = list(dict.fromkeys([*read_truncations(log_directory), truncation]))
-    if error := _store(log_directory, TRUNCATIONS_NAME, truncations[-_TRUNCATIONS_MAX:], disk):
-        warn(f"{log_directory}: cannot record the truncation, so an archive will show it as a fork: {error}")
+def warn_of_unrecorded_truncation(log_directory: str) -> None:
+    warn(f"{log_directory}: cannot record the truncation, as on a full disk, so an archive will show it as a fork")
 
 
-def _store(log_directory: str, name: str, truncations: list[Truncation], disk: Disk) -> OSError | None:
-    path = os.path.join(log_directory, name)
+def _overwrite(path: str, data: bytes, disk: Disk) -> None:
+    fd = disk.open(path, os.O_WRONLY | os.O_NOFOLLOW)
     try:
-        with replacing(path, disk, temporary=os.path.join(log_directory, f"{TEMPORARY_PREFIX}truncations")) as fd:
-            disk.write(fd, encode_checked(truncations), 0, path)
+        disk.write(fd, data, 0, path)
+        disk.sync(fd, path)
+    finally:
+        disk.close(fd)
+
+
+@contextlib.contextmanager
+def _if_possible() -> Iterator[None]:
+    """Suppress the errors of files, except that of a failed disk."""
+    try:
+        yield
     except OSError as error:
         if isinstance(error, DiskError) and error.errno == errno.EIO:
             raise
-        return error
-    disk.sync_dir(log_directory)
-    return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 import os
+from collections.abc import Iterator
 from typing import Any
 
 from kudu_storage._native.base.crc32c import crc32c
@@ -38,21 +39,34 @@ def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bo
     _remove_replaced(directory, index, disk)
     truncation = lineage.Truncation(now(), index, *_extent_above(directory, index))
     is_announced = lineage.announce_truncation(directory, truncation, disk)
+    is_unrecorded = False
+    try:
+        for _ in _cut_segments(directory, index, disk, keeps_first=is_archived):
+            # On a full disk, each removed segment may make room for the record.
+            is_announced = is_announced or lineage.announce_truncation(directory, truncation, disk)
+            is_unrecorded = not is_announced
+    finally:
+        if is_unrecorded:
+            lineage.warn_of_unrecorded_truncation(directory)
+
+
+def _cut_segments(directory: str, index: int, disk: Disk, *, keeps_first: bool) -> Iterator[None]:
+    """Remove or shorten the segments with entries above `index`, newest first, and yield after each."""
     followed = False                # by a segment that stays: then its number must stay too, if with nothing in it
     for file in reversed(files := list_segments(directory)):
         with open_segment(file.path) as segment:
             rest = _rest_of(segment, index)
             if not rest.cut and rest.max_index is not None:
                 break               # its operations are at or below the index, so all that count before it are
-            if rest.cut:
-                if not (rest.entries or followed or (is_archived and file is files[0])):
-                    disk.unlink(file.path)
-                    disk.sync_dir(directory)
-                    continue
+            stays = not rest.cut or rest.entries > 0 or followed or (keeps_first and file is files[0])
+            if not stays:
+                disk.unlink(file.path)
+                disk.sync_dir(directory)
+            elif rest.cut:
                 _replace(segment, rest, disk)
-        followed = True
-    if not is_announced:        # The truncation may have freed some space.
-        lineage.add_truncation(directory, truncation, disk)
+        followed = stays
+        if rest.cut:
+            yield
 
 
 def _extent_above(directory: str, index: int) -> tuple[int, int, tuple[int, ...]]:
