@@ -37,7 +37,7 @@ STACK_SEEDS_BESIDE_A_TEST = 5       # each takes a second, and the test decides 
 TIMEOUT_S = 600
 GROUP_SIMULATION = ("tests/sim/cluster/scripted/test_group_procedures.py"
                     "::test_no_procedure_loses_more_than_it_says_or_repeats_a_term")
-_PYTEST = "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", f"{ROOT}/pyproject.toml", "--rootdir", str(ROOT)
+PYTEST = "-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", "-c", f"{ROOT}/pyproject.toml", "--rootdir", str(ROOT)
 
 
 class Verdict(NamedTuple):
@@ -73,14 +73,14 @@ def mutated_sources(mutations: Iterable[Mutation]) -> dict[str, str]:
     return texts
 
 
-def mutated(bug: Mutation | list[Mutation], into: Path) -> None:
+def mutated(bug: Mutation | list[Mutation], into: Path, *, copies_all: bool = False) -> None:
     """A copy of the packages with one bug in it."""
     mutations = [bug] if isinstance(bug, Mutation) else bug
     texts = mutated_sources(mutations)
     unneeded = shutil.ignore_patterns("*.pyx", "*.proto")       # cached bytecode stays valid for unchanged files
     # The processes that tests start look for all packages beside kudu_storage.
-    needs_all = any(mutation.path.endswith(".pyx") or mutation.tests or mutation.seeds == "group"
-                    for mutation in mutations)
+    needs_all = copies_all or any(mutation.path.endswith(".pyx") or mutation.tests or mutation.seeds == "group"
+                                  for mutation in mutations)
     for package in ("kudu_storage", "consensus", "kudu_servers"):
         if needs_all or package == "consensus" or any(path.startswith(f"{package}/") for path in texts):
             shutil.copytree(BUILT / package, into / package, ignore=unneeded)
@@ -159,7 +159,7 @@ def by_scenario(mutation: Mutation, into: Path) -> str | None:
 def by_test(mutation: Mutation, into: Path) -> str | None:
     """The first test that fails, in the first tier or else in the full one."""
     for tier in "--all-cases", "--full":
-        done = _run(into, *_PYTEST, tier, *(str(ROOT / name) for name in mutation.tests.split()))
+        done = _run(into, *PYTEST, tier, *(str(ROOT / name) for name in mutation.tests.split()))
         if done.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
             failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
             return failed[1] if failed else _last_line(done)
@@ -176,7 +176,7 @@ def by_seed(mutation: Mutation, into: Path, count: int) -> str | None:
 
 def by_group_seed(into: Path, count: int) -> str | None:
     for seed in range(count):
-        done = _run(into, *_PYTEST, "--full", "-n0", f"{ROOT / GROUP_SIMULATION}[{seed}]", KUDU_STORAGE_EFFORT="10")
+        done = _run(into, *PYTEST, "--full", "-n0", f"{ROOT / GROUP_SIMULATION}[{seed}]", KUDU_STORAGE_EFFORT="10")
         if done.returncode:
             said = re.search(r"^(?:E +)?([\w.]+(?:Error|Timeout)\b.*)", done.stdout, re.MULTILINE)
             return f"seed {seed} of the group: {said[1] if said else _last_line(done)}"

@@ -126,5 +126,6 @@ _bug("waits_for_follower", "A snapshot scan waits for one follower that is cut o
      (f"{_CLIENT}/tablet_scan.py", "if self._reads_snapshot and not self._scanner and await leads_no_more(",
       "if False and await leads_no_more("))
 
-for _name, _blind in tomllib.loads(Path(__file__).with_name("blind_bugs.toml").read_text()).items():
+BLIND_BUGS = tomllib.loads(Path(__file__).with_name("blind_bugs.toml").read_text())
+for _name, _blind in BLIND_BUGS.items():
     _bug(_name, _blind["what"], (_blind["path"], _blind["old"], _blind["new"]))

@@ -6,6 +6,7 @@ It rejects those that end with REJECTED. A fault can make it fail, succeed or ha
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import inspect
 import logging
@@ -23,13 +24,15 @@ from support.rpc.dated_certificates import dated, rpc_flags
 from support.waiting import wait_until
 
 import consensus
+from consensus.member import driver
 from consensus.replica import directory_transfer
+from kudu_storage.errors import ReplicaError
 from sim.cluster.local_cluster import Machines
-from sim.cluster.world import note, now
+from sim.cluster.world import SYNC_S, note, now
 from sim.history import History
 
 PEERS = {name: f"{name}:7000" for name in "abc"}
-FAULT_COUNT = 12
+FAULT_COUNT = 16
 REJECTED, NEW_KIND = b"rejected", b"new kind"
 _has_had_a_fault, _successes = [], []
 _running = []       # In a member's process, its replica.
@@ -117,7 +120,10 @@ def run_member(arguments):
         machine.fault, machine.rejection = fault or None, Narrowed if name == "c" else Rejected
         replica = consensus.RaftReplica(f"{disk}/raft", me=name, peers={**PEERS, name: "0.0.0.0:7000"}, sm=machine,
                                         tls=tls_in(certificates), admin="all" if certificates else True,
-                                        snapshot_every="16KiB", segment_size="16KiB", cache_size="4KiB")
+                                        segment_size="16KiB", key=b"k" * 32 if name == "b" else None,
+                                        snapshot_every=rng.choice(["4KiB", "16KiB", "16KiB", "256KiB"]),
+                                        cache_size=rng.choice(["4KiB", "1MiB"]), scrub=rng.choice([None, None, 5]))
+        replica._log_options["queue_size"] = rng.choice(["1KiB", "64MiB"])
         try:
             await replica.start()
             _running.append(replica)
@@ -129,6 +135,8 @@ def run_member(arguments):
             await asyncio.Event().wait()
 
     name, disk, kind, certificates, fault = arguments
+    rng = random.Random(now())      # Each start has other options.
+    driver.REQUEST_BYTES_MAX = rng.choice([1, driver.REQUEST_BYTES_MAX, driver.REQUEST_BYTES_MAX])
     logging.basicConfig(level=logging.INFO, format="%(levelname).1s %(module)s] %(message)s")
     directory_transfer.PART_BYTES = 1 << (20 if kind == "OnTablet" else 15)
     os.makedirs(f"{disk}/state", exist_ok=True)
@@ -163,6 +171,26 @@ def catch_up():
     running().threadsafe.query(timeout=120)
 
 
+def call_locally(payloads):
+    """Return the results of proposals without request ids, or of a query. False means that none was applied."""
+    replica = running().threadsafe
+    try:
+        return replica.propose_many(payloads, timeout=1) if payloads else [replica.query(timeout=1)]
+    except (consensus.NotLeader, consensus.Aborted):
+        return False
+    except consensus.Timeout:
+        return None
+
+
+def is_leader():
+    return running().is_leader
+
+
+def give_up_leadership(method):
+    with contextlib.suppress(ReplicaError):
+        getattr(running().threadsafe, method)(timeout=2)
+
+
 def final_payloads():
     running()
     _running[0].threadsafe.query(timeout=120)
@@ -193,9 +221,19 @@ class Member:
             self.disk.lose_power(rng)
 
 
+def leader_of(members, rng):
+    return next((member for member in members if member.process.call(is_leader)), rng.choice(members))
+
+
 def crash_at_work(members, rng):
     """Files are mostly created and renamed by a save, a transfer or a load. The later crashes meet the recovery."""
     member = rng.choice(members)
+    if rng.random() < 0.5:
+        Clients.current.call_at(leader_of(members, rng), 20)
+    crash_repeatedly(member, rng)
+
+
+def crash_repeatedly(member, rng):
     for _ in range(rng.randint(1, 4)):
         member.disk.wait_for_names(rng.randint(1, 25), 2)
         member.crash(rng)
@@ -253,6 +291,55 @@ def lose_responses(members, rng):
         members[0].disk.wait_for_write(0.2)
         for member in members:
             world.reset_connections(world.own_host, member.host)
+
+
+def isolate_leader(members, rng):
+    """It goes on to log proposals, which are replaced by operations or by a snapshot when it returns."""
+    world, leader = Machines.current.world, leader_of(members, rng)
+    note(f"{leader.host} is cut off")
+    links = [link for other in members if other is not leader
+             for link in ((leader.host, other.host), (other.host, leader.host))]
+    for link in links:
+        world.cut(*link)
+    Clients.current.call_at(leader, rng.choice([3, 300]))
+    time.sleep(rng.uniform(2, 8))
+    Clients.current.call_at(leader, 0)
+    for link in links:
+        world.restore(*link)
+    if rng.random() < 0.7:
+        crash_repeatedly(leader, rng)
+
+
+def move_leadership(members, rng):
+    for _ in range(rng.randint(1, 4)):
+        leader = leader_of(members, rng)
+        note(f"{leader.host} gives up its leadership")
+        leader.disk.wait_for_write(0.2)
+        leader.process.call(give_up_leadership, rng.choice(["transfer_leadership", "step_down"]))
+        Clients.current.call_at(rng.choice(members), rng.randint(0, 3))
+
+
+def slow_disks(members, rng):
+    for member in rng.sample(members, rng.randint(1, 3)):
+        note(f"syncs on {member.host} are slow")
+        member.disk.set_sync_time(rng.choice([0.05, 0.5]))
+    rng.choice([lose_responses, move_leadership, partition])(members, rng)
+    for member in members:
+        member.disk.set_sync_time(SYNC_S)
+
+
+def rest(members, rng):
+    """No later operation helps a call along. After one proposal, each member must respond at once."""
+    clients = Clients.current
+    clients.rests = True
+    if rng.random() < 0.5:
+        rng.choice([crash_all, crash_at_work, lose_state, move_leadership])(members, rng)
+    for member in members:
+        member.process.call(catch_up)
+    time.sleep(5)
+    for member in members:
+        assert clients.call_at(leader_of(members, rng), 5) and clients.call_at(member, 0)
+    clients.rests = False
 
 
 def until_it_has_diverged(member, rng):
@@ -347,8 +434,11 @@ def remove_and_return(members, rng):
 
 
 class Clients:
+    current, rests = None, False
+
     def __init__(self, rng, tls):
-        self._rng, self._tls = rng, tls
+        Clients.current = self
+        self._rng, self._tls, self._invoking = rng, tls, threading.Lock()
         self.history, self.is_over = History(), threading.Event()
         self.without_result = set()     # The calls that were applied, but whose results a restart has lost.
 
@@ -356,11 +446,28 @@ class Clients:
         async with consensus.connect(PEERS, tls=self._tls) as one, consensus.connect(PEERS, tls=self._tls) as other:
             await asyncio.gather(*map(self._call_until_over, [one, one, one, other]))
 
+    def call_at(self, member, count):
+        """Propose a batch in a member's own process, or query there if it is empty. Returns as call_locally()."""
+        calls = [self._invoke(is_add=count > 0) for _ in range(count or 1)]
+        results = member.process.call(call_locally, [b"%8d" % call + bytes(100) for call in calls[:count]])
+        for number, call in enumerate(calls):
+            if results:
+                self.history.applied(call, results[number], round(now() * 1e6))
+            elif results is False:
+                self.history.failed(call)
+        return results
+
+    def _invoke(self, is_add):
+        with self._invoking:
+            return self.history.invoke(is_add, round(now() * 1e6))
+
     async def _call_until_over(self, client):
         rng = self._rng
         while not self.is_over.is_set():
-            is_add, timeout = rng.random() < 0.7, rng.choice([0.3, None, None])
-            call = self.history.invoke(is_add, round(now() * 1e6))
+            while self.rests:
+                await asyncio.sleep(0.5)
+            is_add, timeout = rng.random() < 0.7, rng.choice([0.3, rng.uniform(0.01, 4), None])
+            call = self._invoke(is_add)
             end = rng.choice([REJECTED, NEW_KIND, b"", b"", b""])
             try:
                 result = await (client.apropose(b"%8d" % call + rng.randbytes(500) + end, timeout) if is_add
@@ -392,7 +499,8 @@ class Clients:
 
 def inject_faults(members, rng):
     weights = {crash_at_work: 5, crash_all: 2, lose_state: 1, partition: 2, pause: 1, lose_responses: 1, fail_alone: 2,
-               run_old_code: 2, hang: 1, remove_and_return: 1, roll_back_all: 1, succeed_alone: 2}
+               run_old_code: 2, hang: 1, remove_and_return: 1, roll_back_all: 1, succeed_alone: 2,
+               isolate_leader: 4, move_leadership: 2, slow_disks: 2, rest: 3}
     for fault in rng.choices(list(weights), list(weights.values()), k=FAULT_COUNT):
         time.sleep(rng.uniform(0, 3))
         fault(members, rng)
