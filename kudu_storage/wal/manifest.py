@@ -144,7 +144,7 @@ def _record(epoch: int, position: Position) -> bytes:
     return fields + crc32c(fields).to_bytes(8, "little")
 
 
-def encode_manifest(manifest: LogManifest) -> bytes:
+def encode_manifest(manifest: LogManifest, consumers: Iterable[str] = ()) -> bytes:
     """Return the contents of a file."""
     closed = manifest.closed
     records = {
@@ -153,22 +153,24 @@ def encode_manifest(manifest: LogManifest) -> bytes:
         else closed._replace(sequence=manifest.newest_sequence, offset=closed.offset or 1),
         _Slot.FAILED_SYNC: Position() if manifest.has_failed_sync else None,
         _Slot.SYNCED: manifest.synced}
-    return b"".join((b"" if position is None else _record(manifest.epoch, position)).ljust(_SLOT_BYTES, b"\0")
-                    for position in records.values()).ljust(_FILE_BYTES, b"\0")
+    slots = b"".join((b"" if position is None else _record(manifest.epoch, position)).ljust(_SLOT_BYTES, b"\0")
+                     for position in records.values())
+    return (slots.ljust(_RECORDS_BYTES, b"\0") + _encode_names(consumers)).ljust(_FILE_BYTES, b"\0")
 
 
 # -- writing, for callers that have locked the log. Each raises DiskError. ---------------------------------------------
 def record_recovery(directory: str, recovered: LogManifest, disk: Disk) -> None:
     """Replace the manifest by one of the log that recovery has synced."""
     previous, status = read_log_manifest(directory), status_of(_path(directory), follow_symlinks=False)
+    data = encode_manifest(recovered, recorded_consumers(directory))
     if status is not None and (previous is None or status.st_nlink > 1       # A copy made of hard links shares it.
                                or not os.access(_path(directory), os.W_OK, effective_ids=True)):
         remove_manifest(directory, disk)
     shrinks = previous is not None and (recovered.first_sequence != previous.first_sequence
                                         or recovered.synced[:2] < previous.synced[:2]
                                         or (previous.synced.op_index > 0 and not previous.synced.sequence))
-    size = _RECORDS_BYTES if exists(_path(directory)) else _FILE_BYTES      # The consumers stay (M5).
-    _write_or_remove(directory, encode_manifest(recovered)[:size], disk, sync=shrinks, flags=os.O_CREAT)
+    size = _RECORDS_BYTES if exists(_path(directory)) else len(data)        # The consumers stay (M5).
+    _write_or_remove(directory, data[:size], disk, sync=shrinks, flags=os.O_CREAT)
 
 
 def record_start(directory: str, sequence: int, index: int, disk: Disk) -> None:
@@ -206,7 +208,7 @@ def record_failed_sync(directory: str, disk: Disk) -> None:
 
 
 def record_consumers(directory: str, names: Iterable[str], disk: Disk) -> None:
-    """Add consumers whose files are durable. Never raises."""
+    """Add consumers that have files. Never raises."""
     with contextlib.suppress(DiskError):
         recorded = recorded_consumers(directory)
         if (wanted := recorded.union(names)) != recorded:

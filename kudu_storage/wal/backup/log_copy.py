@@ -129,7 +129,8 @@ class LogCopy:
                                     f"{log.last}", path=log.directory, advice="back up again")
             for newest in found.segments[-1:]:
                 self._destination.staged.write_file(os.path.join(self.directory, MANIFEST_NAME),
-                                                    encode_manifest(found.new_manifest()), Permissions.of(newest.path))
+                                                    encode_manifest(found.new_manifest(), log.positions),
+                                                    Permissions.of(newest.path))
         removed = {writer_id for cut in read_truncations(log.directory) for writer_id in cut.writer_ids
                    if writer_id and cut.has_removed(writer_id, log.last.index + 1)}
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,

@@ -160,6 +160,7 @@ class SharedFiles:
                 if not exists(path) and not self.page.needs_recovery:
                     record_recovery(self.path, LogManifest(1, self.page.load(Cell.FIRST_SEQUENCE), 0, Position(),
                                                            self.page.tail["sequence"], None), self.disk)
+                    self.positions.record()
 
     def _begin(self) -> None:
         """J1."""
@@ -334,6 +335,7 @@ class SharedFiles:
     def _publish(self, recovered: Recovered, settings: Settings) -> None:
         before, last, sequence = self.page.tail, recovered.last, recovered.sequence
         self.positions.move_back(last.index + 1, recover_position)
+        self.positions.record()
         header = dataclasses.replace(settings.header, writer=SegmentWriter.after(sequence, recovered.writer))
         tail = self._with_settings(before, dataclasses.replace(
             settings, header=header, cut_bytes=recovered.cut_bytes, was_closed=recovered.was_closed))

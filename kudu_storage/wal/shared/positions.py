@@ -72,6 +72,10 @@ class SharedPositions:
                     if file.number > next_index:
                         write(file, next_index, self._disk)
 
+    def record(self) -> None:
+        """Name all consumers in a manifest that may be new (consumer_positions.C3). It needs the lock RETENTION."""
+        record_consumers(self._directory, consumer_names(self._directory), self._disk)
+
     def make_durable(self) -> None:
         """Sync the positions that were read before, since log GC is about to rely on them (consumer_positions.C1)."""
         stored = {name: file for name, file in self.files().items() if file.number}
