@@ -1,10 +1,12 @@
 """Consumer: tails a log from a stored position, and takes turns with the other readers of its name.
 
 The turn is a lock on the consumer's file, so it ends with the process that holds it. The position is read only once the
-lock is held, because the previous reader may commit until then.
+lock is held, because the previous reader may commit until then. If the file is lost, a second reader can begin on
+a new one, and the first gives way at its next commit.
 """
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import math
 import os
@@ -20,7 +22,7 @@ from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType
 from kudu_storage.wal.asyncio_support import sleep
-from kudu_storage.wal.consumer_positions import consumer_path
+from kudu_storage.wal.consumer_positions import consumer_names, consumer_path
 from kudu_storage.wal.stopped_waits import unless_stopped
 
 # How often a reader that waits for its turn tries the lock. A blocking flock() could be neither cancelled nor timed.
@@ -68,8 +70,12 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         self._turn: LockFile | None = None
         self._follower: Follower | None = None
         self._last: tuple[int, int] | None = None       # the index and timestamp of the entry that was returned last
+        self._store_position(log, from_index)
+
+    def _store_position(self, log: ConsumedLog, from_index: int | None) -> None:
+        """Create the consumer's file, unless it exists."""
         with limited(self._timeout):
-            unless_stopped(lambda: log._consumer_position(name, from_index), log._holder_pid, log._path,
+            unless_stopped(lambda: log._consumer_position(self.name, from_index), log._holder_pid, log._path,
                            advice="await log.aconsumer()")
 
     def commit(self, entry: Entry | None = None) -> None:
@@ -95,6 +101,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
             last = entry.index, entry.timestamp
         if last is not None:
             self._log._commit_consumer(self.name, *last)
+            self._renew_turn()
 
     async def acommit(self, entry: Entry | None = None) -> None:
         """Like `commit()`, but without blocking the event loop."""
@@ -159,11 +166,32 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         """Yield the times to sleep until it is this reader's turn, the timeout has expired or the log is closed."""
         until = math.inf if self._timeout is None else time.monotonic() + self._timeout
         while self._turn is None and self._log is not None and not self._log._closed:
-            self._turn = take_turn(self._path)
+            self._turn = self._take_turn(self._log)
             left_s = until - time.monotonic()
             if self._turn is not None or left_s <= 0:
                 return
             yield min(left_s, _POLL_S)
+
+    def _take_turn(self, log: ConsumedLog) -> LockFile | None:
+        try:
+            return take_turn(self._path)
+        except NotFound:
+            if not os.path.isdir(log._path) or self.name not in consumer_names(log._path):
+                raise
+        self._store_position(log, None)     # The file is lost (consumer_positions.C3).
+        return take_turn(self._path)
+
+    def _renew_turn(self) -> None:
+        """The lock on a file that was replaced excludes no reader, so lock the new one, or else wait for it again."""
+        with contextlib.suppress(OSError, NotFound):        # The next commit looks again.
+            if (held := self._turn) is None or os.path.samestat(os.fstat(held.fd), os.stat(self._path)):
+                return
+            self._turn = take_turn(self._path)
+            held.close()
+            if self._turn is None:
+                self._follower = self._last = None
+            elif self._log is None:     # It was closed after a cancelled acommit().
+                self._turn.close()
 
     def _require_own(self) -> None:
         if self._turn is not None and self._turn.fd < 0 and self._log is not None:

@@ -65,7 +65,7 @@ def consumer_file(directory: str, name: str) -> NumberFile:
 
 def consumer_names(directory: str) -> list[str]:
     """Return the sorted names of a log's consumers, also of those whose files are lost (C3). Raises DiskError."""
-    with _reading(directory):
+    with _reading("the log's directory", directory):
         names = {name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX)}
     return sorted(filter(_NAME.fullmatch, names | recorded_consumers(directory)))
 
@@ -73,17 +73,16 @@ def consumer_names(directory: str) -> list[str]:
 def consumer_files(directory: str) -> dict[str, NumberFile]:
     """Read the files of a log's consumers, by name. Raises DiskError."""
     names = consumer_names(directory)
-    with _reading(directory):
+    with _reading("the positions of the log's consumers", directory):
         return {name: NumberFile(consumer_path(directory, name)) for name in names}
 
 
 @contextlib.contextmanager
-def _reading(directory: str) -> Iterator[None]:
+def _reading(what: str, directory: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise DiskError(f"cannot read the positions of the log's consumers: {error.strerror}",
-                        path=error.filename or directory) from error
+        raise DiskError(f"cannot read {what}: {error.strerror}", path=error.filename or directory) from error
 
 
 def lags_of(files: dict[str, NumberFile], first_index: int, last_index: int) -> dict[str, ConsumerLag]:
@@ -153,6 +152,10 @@ class ConsumerPositions:
                 self._anchors[name] = self._registry.register(position, f"consumer {name}")
                 self._files[name] = file
                 record_consumers(self._directory, self._files, self._disk)
+            elif not exists(self._files[name].path):        # Its readers need the file to take turns.
+                file = consumer_file(self._directory, name)
+                file.write(self._files[name].number, self._disk)
+                self._files[name] = file
             return self._files[name].number
 
     def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:

@@ -32,6 +32,7 @@ from kudu_storage.errors import (
     ReadOnly,
     WrongType,
 )
+from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.tools.repair import repair
 
 SMALL = {"create": True, "segment_size": "16KiB", "compression": "none"}
@@ -193,6 +194,47 @@ def test_a_consumer_without_its_file_can_be_dropped(tmp_path, shared):
         log.drop_consumer("mail")
     with Log.open(tmp_path, shared=shared) as log:
         assert list(log.consumers()) == ["other"]
+
+
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_a_new_manifest_of_a_shared_log_names_its_consumers(tmp_path, is_joined):
+    with Log.open(tmp_path, shared=True, **SMALL) as first:
+        first.consumer("mail").close()
+        if not is_joined:
+            first.close()
+        os.unlink(tmp_path / MANIFEST_NAME)
+        with Log.open(tmp_path, shared=True, **SMALL) as log:
+            os.unlink(tmp_path / FILE)
+            assert list(log.consumers()) == ["mail"]
+
+
+def test_a_backup_and_a_copy_of_hard_links_know_a_consumer_without_its_file(tmp_path):
+    with Log.open(tmp_path / "log", **SMALL) as log:
+        fill(log, 1)
+        log.consumer("mail").close()
+        log.backup(tmp_path / "backup")
+    shutil.copytree(tmp_path / "log", tmp_path / "links", copy_function=os.link)
+    for copy in "backup", "links":
+        os.unlink(tmp_path / copy / FILE)
+        with Log.open(tmp_path / copy) as log:
+            assert list(log.consumers()) == ["mail"]
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_one_reader_goes_on_if_the_file_is_lost_while_the_log_is_open(tmp_path, shared):
+    with Log.open(tmp_path, shared=shared, **SMALL) as log:
+        fill(log, 4)
+        with log.consumer("mail", timeout=0) as first, log.consumer("mail", timeout=0) as second:
+            next(first)
+            os.unlink(tmp_path / FILE)
+            first.commit()
+            assert indexes(second) == [] and next(first).index == 2
+            os.unlink(tmp_path / FILE)
+            assert next(second).index == (1 if shared else 2)
+            first.commit()
+            assert indexes(first) == []
+            second.close()
+            assert indexes(first) == [3, 4]
 
 
 def test_a_commit_is_synced_before_it_returns(tmp_path):
