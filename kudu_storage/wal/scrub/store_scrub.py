@@ -22,6 +22,7 @@ from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread
 from kudu_storage.errors import KuduStorageError, LogClosed, OutOfMemory
+from kudu_storage.fs.files.rights import Rights
 from kudu_storage.protos import pb, unknown_fields
 from kudu_storage.wal.scrub.items import Item, Listing, problem_of
 from kudu_storage.wal.scrub.progress import FILE, Progress, read_progress, write_progress
@@ -83,6 +84,8 @@ class StoreScrub:
         self._file: LockFile | None = None      # during work()
         self._retry_at = self._look_at = self._recheck_at = -math.inf       # on the monotonic clock
         with contextlib.suppress(OSError), LockFile(self._path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666) as file:
+            if not (status := os.fstat(file.fd)).st_size and status.st_nlink == 1:      # Other users may scrub too.
+                Rights.of(self._directory).extend_to_file(file.fd)
             self._progress = read_progress(file.fd) or self._progress
 
     def close(self) -> None:

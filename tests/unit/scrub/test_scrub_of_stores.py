@@ -289,3 +289,9 @@ def test_corruption_and_read_errors_beneath_the_page_cache_are_found(tmp_path):
             assert os.strerror(errno.EIO) in problems_of(log)[0]
     finally:
         subprocess.run(["umount", "--lazy", volume], check=True)
+
+
+def test_all_who_may_write_a_log_can_store_the_progress_of_its_scrub(tmp_path):
+    tmp_path.chmod(0o777)
+    with Log.open(tmp_path, create=True, shared=True, scrub="7d"):
+        assert (tmp_path / ".kudu-storage.scrub").stat().st_mode & 0o666 == 0o666
