@@ -117,6 +117,9 @@ class RestoredLogs:
                 wanted = self._without_deleted(wanted, record)
             self.warnings += [f"tablet {one} is restored, but {self._options.surviving} has dropped or lost it"
                               for one in wanted if self._surviving and one not in self._surviving]
+            self.warnings += [f"{self._options.surviving} has lost the log of tablet {one}, so any writes that were "
+                              "not archived are missing" for one, files in self._surviving.items()
+                              if one in wanted and not (files.log_dir and tablet_id_in(files.log_dir))]
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
             try:
                 return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
@@ -291,6 +294,6 @@ def _limit_gap(continuation: Continuation, record: Record, at: int | None) -> bo
     if at is not None and at <= end:
         continuation.is_cut = True
         return at <= started
-    way_out = f"`archive restore --at {time_text(end)} --allow-short-log` restores the backup itself"
+    way_out = f"`archive restore --at {time_text(end)} --allow-short-log` restores the backup without later writes"
     continuation.problem = replace(problem, advice="; ".join(filter(None, [problem.advice, way_out])))
     return False

@@ -19,9 +19,11 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
     Contradiction,
     CorruptionError,
+    DiskError,
     InvalidArgument,
     MissingOperations,
 )
@@ -31,7 +33,7 @@ from kudu_storage.fs.files.presence import exists
 from kudu_storage.protos import pb
 from kudu_storage.replay.output_directory import OutputDirectory
 from kudu_storage.replay.point_in_time import LeftOut
-from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
+from kudu_storage.wal.consumer_positions import consumer_file, consumer_files, consumer_names, consumer_path
 from kudu_storage.wal.lineage import TRUNCATIONS_NAME, Truncation
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
@@ -106,11 +108,17 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
 
 
 def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:
-    """G2. A corrupt file has the position 0, which stands for the first entry."""
+    """G2. A corrupt or unreadable file has the position 0, which stands for the first entry."""
     positions = {name: file.number for name, file in consumer_files(str(backup)).items()}
-    for name, file in consumer_files(str(surviving)).items() if surviving else ():
-        if name not in positions or 0 < file.number < positions[name]:
-            positions[name] = file.number
+    for name in consumer_names(str(surviving)) if surviving else ():
+        position = 0
+        try:
+            position = consumer_file(str(surviving), name).number
+        except DiskError as error:
+            if is_shortage(error):
+                raise
+        if name not in positions or 0 < position < positions[name]:
+            positions[name] = position
     return positions
 
 

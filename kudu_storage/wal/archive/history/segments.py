@@ -13,7 +13,7 @@ V5  If the backup has all of its last segment, an archived copy that cannot be r
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -43,6 +43,8 @@ from kudu_storage.wal.survey import is_same_tablet
 
 _ZEROS: Final = bytes(ENTRY_HEADER_BYTES)
 _RESTORE: Final = "restore it, or use a later backup or an earlier time"
+_WITHOUT_SURVIVING: Final = ("an earlier time, or leave the surviving directory out, as `archive restore "
+                             "--repository-only` does, for all that is archived")
 
 
 @dataclass(slots=True)
@@ -98,11 +100,13 @@ def continuation_of(backup: Found, route: Route, until: int | None) -> Continuat
     except SPOILT as error:
         walk.result.problem = problem_at(walk.name, error if isinstance(error, CorruptionError)
                                          else BadFormat(error.detail, advice=error.advice))
+        if walk.is_surviving and not walk.result.is_cut:
+            walk.result.problem = replace(walk.result.problem, advice=_WITHOUT_SURVIVING)
     return walk.result
 
 
 class _Walk:
-    """Adds segment after segment to `result`. `name` is that of the one in hand."""
+    """Adds segment after segment to `result`. `name` and `is_surviving` describe the one in hand."""
 
     def __init__(self, backup: Found, route: Route, until: int | None) -> None:
         self._backup, self._route, self._until = backup, route, until
@@ -111,7 +115,7 @@ class _Walk:
         self._is_opened = backup.last_operation()[0] != route.start.last
         self._before = own[-1] if own else None
         self._is_past = False
-        self.name = ""
+        self.name, self.is_surviving = "", False
         self.result = Continuation(route, [LogPart([SegmentFile(segment.path, segment.sequence) for segment in own],
                                                    last_index=route.start.last.index if self._is_opened else None)])
 
@@ -120,7 +124,7 @@ class _Walk:
         part = None
         for timeline, sequences in leg.pieces:
             for sequence in sequences:
-                self.name = timeline.name_of(sequence)
+                self.name, self.is_surviving = timeline.name_of(sequence), timeline.is_surviving
                 if part is None and leg is self._route.legs[0] and self._is_unusable_duplicate(timeline, sequence):
                     continue
                 with open_segment(timeline.path_of(sequence)) as segment:
