@@ -19,6 +19,7 @@ from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.fs.files.identity import identity_of
 from kudu_storage.fs.files.layout import WALS
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.retention import SegmentFacts
@@ -98,10 +99,10 @@ def settle_truncation(log_directory: str, segments: Sequence[SegmentFacts], last
                 cut = cut._replace(kept_index=last_index, sequence=sequence)
                 _overwrite(path, encode_checked([*earlier, cut]), disk)
             disk.rename(path, os.path.join(log_directory, TRUNCATIONS_NAME))
-            disk.sync_dir(log_directory)
-            return
-        warn_of_unrecorded_truncation(log_directory)
-    disk.unlink(path)
+        if exists(path):
+            warn_of_unrecorded_truncation(log_directory)
+    if exists(path):
+        disk.unlink(path)
     disk.sync_dir(log_directory)
 
 
