@@ -17,6 +17,7 @@ from kudu_storage import Tablet, rebuild
 from kudu_storage.cli.local_replica import export
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.common.hybrid_time import from_micros, time_text
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.superblock import Superblock, read_superblock
@@ -86,6 +87,20 @@ def test_a_tablet_as_of_the_time_of_its_last_flushed_write_lacks_that_write(tmp_
     rebuild(tmp_path / "source", tmp_path / "out", at=at)
     with Tablet.open(tmp_path / "out", maintenance="manual") as tablet:
         assert tablet.scanner().read_all_tuples() == [(1, "kept")]
+
+
+def test_a_tablet_from_the_history_of_rowsets_refuses_earlier_snapshots(tmp_path: Path) -> None:
+    with Tablet.create(tmp_path / "source", people_schema(), maintenance="manual", segment_size="16KiB",
+                       compression="none") as tablet:
+        times = []
+        for _ in range(4):
+            tablet.upsert((1, "x" * 10_000))
+            times.append(tablet.now())
+        tablet.flush()
+        assert tablet.log.gc().segments
+    rebuild(tmp_path / "source", tmp_path / "out", at=times[2])
+    with Tablet.open(tmp_path / "out", maintenance="manual") as tablet, pytest.raises(InvalidArgument, match="history"):
+        tablet.scanner().set_snapshot(times[0]).read_all_tuples()
 
 
 def test_tablets_with_metadata_keep_their_partitions_and_stay_one_table(tmp_path: Path) -> None:

@@ -158,6 +158,17 @@ async def test_a_retry_gets_its_first_result_after_a_snapshot_and_a_restart(tmp_
 
 @simulated
 @in_loop
+async def test_a_query_does_not_see_an_operation_that_is_partly_applied(tmp_path):
+    async with Served(tmp_path, machine=InTwoSteps) as group:
+        leader = await group.leader()
+        await leader.propose(b"first")
+        for _ in range(5):
+            count, seen = await asyncio.gather(leader.propose(b"x"), leader.query(b""))
+            assert seen in (count - 1, count)
+
+
+@simulated
+@in_loop
 async def test_clients_that_the_group_has_forgotten_go_on(tmp_path, monkeypatch):
     monkeypatch.setattr("consensus.replica.replica.RequestTable",
                         lambda: request_table.RequestTable(request_table.Limits(2, 100), 1000))

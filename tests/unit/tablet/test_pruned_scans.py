@@ -201,6 +201,14 @@ def test_only_an_update_to_a_matching_value_brings_a_zone_back(metrics: Tablet) 
     assert read(metrics, outliers, before) == ([(2, 77)], 2 * ZONE)
 
 
+def test_a_redo_file_brings_a_zone_back_although_a_later_one_changes_another_column(metrics: Tablet) -> None:
+    for change in {"load": 50.0}, {"note": "checked"}:
+        write(metrics, "update", [{"host": 3, "time": 5, **change}])
+        metrics.flush()
+    found = metrics.scan([metrics["load"] > 1.0, metrics["note"] == "checked"], ["host", "time"])
+    assert found.read_all_tuples() == [(3, 5)]
+
+
 def test_deltas_are_decoded_once_however_many_zones_they_bring_back(metrics: Tablet,
                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
     write(metrics, "update", [{"host": host, "time": time, "load": 2.0, "note": "long" * 5000}

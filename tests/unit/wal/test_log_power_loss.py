@@ -1,10 +1,14 @@
 """What a log has after a crash at a chosen step of its recovery, a truncation or log GC."""
 from __future__ import annotations
 
+import errno
+
+import pytest
 from support.files.crash_disk import Call, CrashedDirectory, Fate
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage.errors import DiskError, LogPoisoned
 
 
 def opened(path, **options):
@@ -55,3 +59,41 @@ def test_collected_segments_do_not_count_as_lost_after_a_power_loss(tmp_path):
         assert log.gc().segments == 4
         crashed = CrashedDirectory(path, disk.calls(), start)
     assert indexes_after(crashed, Fate("new", "lost"), tmp_path / "after") == [5, 6]
+
+
+def test_new_segments_survive_a_power_loss_after_sync(tmp_path):
+    path, disk = tmp_path / "log", RecordingDisk()
+    with opened(path, disk=disk, durability="os") as log:
+        fill(log)
+        log.sync()
+        crashed = CrashedDirectory(path, disk.calls())
+    assert indexes_after(crashed, Fate("old", "lost"), tmp_path / "after") == [1, 2, 3, 4, 5, 6]
+
+
+def test_entries_that_are_recovered_after_a_failed_sync_survive_a_power_loss(tmp_path):
+    path, disk = tmp_path / "log", RecordingDisk()
+    with opened(path, disk=disk, durability="os") as log:
+        log.append(bytes(10_000)).wait()
+        log.sync()
+        fill(log)
+        disk.fail("sync", 3, errno.EIO)     # This is the sync of the third segment.
+        with pytest.raises(DiskError):
+            log.sync()
+        with pytest.raises(LogPoisoned):
+            log.close()
+    with opened(path, disk=disk) as log:
+        assert log.last.index == 7
+        crashed = CrashedDirectory(path, disk.calls(), evicts=True)
+    assert indexes_after(crashed, Fate("new", "lost"), tmp_path / "after") == [1, 2, 3, 4, 5, 6, 7]
+
+
+def test_a_power_loss_takes_no_entry_that_the_archive_has(tmp_path):
+    path, disk = tmp_path / "log", RecordingDisk()
+    with opened(path, disk=disk, durability="os", archive=tmp_path / "archive") as log:
+        fill(log)
+        log.flush_archive()
+        crashed = CrashedDirectory(tmp_path, disk.calls(), {"log/": b"", "archive/": b""})
+    (after := tmp_path / "after").mkdir()
+    crashed.materialise(Fate("new", "lost"), after)
+    with opened(after / "log") as log:
+        assert [entry.index for entry in log.read()] == [1, 2, 3, 4, 5, 6]

@@ -121,3 +121,11 @@ def test_writes_beside_replaced_ones_are_passed_on_as_they_were_logged(tmp_path:
         assert [entry.replicate for entry in batch.entry] == kept
         sent = b"".join(piece for piece, _ in log.prepare_batches(1, 3, 1000, prepare_ops))
         assert list(message_class("kudu.consensus.ConsensusRequestPB").FromString(sent).ops) == kept
+
+
+def test_get_finds_entries_of_another_size_after_a_truncation(log: Log) -> None:
+    assert [number(log.get(index)) for index in range(1, 11)] == list(range(1, 11))
+    log.truncate_after(3)
+    for i in range(104, 111):
+        log.append(b"%03000d" % i).wait()
+    assert [number(log.get(index)) for index in range(1, 11)] == [1, 2, 3, *range(104, 111)]

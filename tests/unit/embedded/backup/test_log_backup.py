@@ -1,6 +1,7 @@
 """Backups of a plain log."""
 import asyncio
 import os
+import shutil
 import threading
 
 import pytest
@@ -172,3 +173,13 @@ def test_an_encrypted_log_stays_encrypted_across_a_key_rotation(out, tmp_path):
     assert backup_directory(source, out, key=OTHER_KEY).reused_bytes == 0
     forget_keys()
     assert payloads_in(out, key=OTHER_KEY) == [MARKER.encode()]
+
+
+def test_an_older_copy_that_has_grown_past_the_backup_does_not_replace_it(tmp_path):
+    filled_log(tmp_path / "log", 2).close()
+    shutil.copytree(tmp_path / "log", tmp_path / "older")
+    with filled_log(tmp_path / "log", 2) as log:
+        log.backup(tmp_path / "backup")
+    with filled_log(tmp_path / "older", 3) as older, pytest.raises(InvalidArgument, match="lacks operation"):
+        older.backup(tmp_path / "backup")
+    assert payloads_in(tmp_path / "backup") == payloads_in(tmp_path / "log")
