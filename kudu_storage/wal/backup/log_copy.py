@@ -5,9 +5,11 @@ Segments keep their names and their plaintext. An encrypted one gets a new file 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from typing import NamedTuple
 
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import Contradiction, InvalidArgument, KuduStorageError, MissingKey, NotFound, Truncated
 from kudu_storage.fs.files.encryption import content_offset, new_file, read_cipher
 from kudu_storage.fs.files.permissions import Permissions, restrict
@@ -19,7 +21,7 @@ from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import directory_id, read_truncations
 from kudu_storage.wal.log_inspection import surveyed
-from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest
+from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest, read_log_manifest
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.report import error_class
@@ -52,6 +54,7 @@ class LogCopy:
     def copy_segments(self, log: PinnedLog) -> None:
         """Make the directory hold this log's segments. After SourceChanged, call it again with a newer log."""
         names = [os.path.basename(pinned.segment.path) for pinned in log.segments]
+        synced_sequence = manifest.synced.sequence if (manifest := read_log_manifest(log.directory)) else 0
         for name in sorted(self._staged.keys() - set(names)):
             self._remove(name)
         for name, pinned in zip(names, log.segments, strict=True):
@@ -60,8 +63,15 @@ class LogCopy:
                     segment = stack.enter_context(pinned.segment.readable())
                 except NotFound as error:
                     raise SourceChanged from error
+                if segment.sequence >= synced_sequence:
+                    _sync_source(segment.fd, segment.path)
                 self._stage(name, PinnedSegment(segment, pinned.end_offset))
             pinned.segment.close()      # This frees the space of a segment that log GC has removed.
+        directory_fd = os.open(log.directory, os.O_RDONLY)
+        try:
+            _sync_source(directory_fd, log.directory)
+        finally:
+            os.close(directory_fd)
 
     def _stage(self, name: str, pinned: PinnedSegment) -> None:
         if pinned.segment.cipher is not None and self._destination.key is None:
@@ -177,6 +187,15 @@ class LogCopy:
                                 offset=check.end.offset, advice="back up again")
         self._transfer.advance(pinned.length)
         self.entry_bytes += check.tally.data_bytes
+
+
+def _sync_source(fd: int, path: str) -> None:
+    """A power loss must not leave a backup ahead of its log, whose later segments would then not continue it."""
+    try:
+        os.fdatasync(fd)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.EROFS):      # A read-only file system has nothing to sync.
+            raise disk_error("cannot sync the log that is backed up", error, path) from error
 
 
 def _reader_of(segment: Segment) -> Reader:

@@ -11,7 +11,7 @@ import time
 import pytest
 from support.effort import tries
 
-from kudu_storage import archive
+from kudu_storage import Log, archive
 from sim.cluster.kernel import kernel
 from sim.cluster.local_cluster import Machines
 from sim.cluster.processes import wait_for_steps
@@ -84,8 +84,8 @@ class Machine:
             note(f"{name} is killed")
             self.processes.pop(name).kill()
 
-    def change_model(self, change):
-        change(model := Model.load(self.site))
+    def change_model(self, change, *arguments):
+        change(model := Model.load(self.site), *arguments)
         model.save(self.site)
 
 
@@ -129,7 +129,7 @@ def crash(machine, rng):
             for disk in machine.host.disks:
                 disk.lose_power(rng)
             machine.host.power_on()
-            machine.change_model(Model.lose_power)
+            machine.change_model(Model.lose_power, machine.site.backed_up())
         machine.start_service()
 
 
@@ -183,3 +183,21 @@ def test_a_store_and_its_backups_have_what_was_acknowledged(kind, seed):
     for name, process in machine.processes.items():
         assert process.wait(200) == 0, name
     machine.run_once(verify_repository)
+
+
+def append_and_back_up(arguments):
+    log = Log.open(arguments[0], create=True, durability="os", segment_size="16KiB", compression="none")
+    for _ in range(10):
+        log.append(bytes(5000)).wait()
+    log.backup(arguments[1])
+    kernel.exit(0)
+
+
+def test_a_power_cut_leaves_no_backup_ahead_of_its_log():
+    machine = Machine(LogService, 0)
+    machine.start("service", append_and_back_up, machine.site.live, machine.site.copies / "copy")
+    assert machine.processes["service"].wait(60) == 0
+    machine.rng.choice = min        # All unsynced changes are lost.
+    machine.disk.lose_power(machine.rng)
+    with Log.open(machine.site.live) as log:
+        assert log.last.index == 10

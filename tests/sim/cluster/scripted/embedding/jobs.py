@@ -104,6 +104,7 @@ class Jobs:
         model = self.model
         path = self.site.copies / f"{self.name}-{model.restore_count}"
         backup_directory(self.site.live, path, key=self.site.key)
+        self.site.note_backup(model.acknowledged)
         self._expect(path, model.acknowledged)
 
     def store_backup(self):
@@ -114,6 +115,7 @@ class Jobs:
     def back_up(self):
         oldest = self.model.acknowledged
         self.store_backup()
+        self.site.note_backup(oldest)
         self._restore(surviving=False)
         self._expect(self.out, oldest)
 

@@ -33,6 +33,13 @@ class Site(NamedTuple):
     def has_had_disk_fault(self, count_before: int) -> bool:
         return bool(count_before % 2) or self.disk_fault_count() > count_before
 
+    def backed_up(self) -> int:
+        """Return the newest state that a backup is known to have."""
+        return max((int(path.suffix[1:]) for path in self.notes.glob("backed-up.*")), default=0)
+
+    def note_backup(self, state: int) -> None:
+        (self.notes / f"backed-up.{state}").touch()
+
     @property
     def is_ending(self) -> bool:
         return (self.notes / "ending").exists()
@@ -122,7 +129,8 @@ class Model:
             self.states.add(self.states[found])
         self.acknowledged = len(self.states) - 1
 
-    def lose_power(self) -> None:
+    def lose_power(self, backed_up: int) -> None:
+        self.durable = max(self.durable, backed_up)
         self.may_have_hole |= self.durability != "fsync"
         if self.acknowledged > self.durable:
             self.acknowledged, self.checkpoint = self.durable, None
