@@ -11,7 +11,7 @@ import time
 from typing import Final
 
 from kudu_servers.master.leader.catalog import Table
-from kudu_servers.master.leader.ddl import check_can_add_range, commit_alteration
+from kudu_servers.master.leader.ddl import check_tablets_can_start, commit_alteration
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import tables
 from kudu_servers.master.rules.entries import is_soft_deleted
@@ -85,5 +85,5 @@ async def _apply(leader: Leader, table: Table, clocks_s: tuple[float, float]) ->
     if expired:     # separately, because disk space must be freed also while no range can be added
         await change([], expired)
     for bounds in missing:
-        check_can_add_range(leader, table.entry.num_replicas)
+        check_tablets_can_start(leader, table.entry.num_replicas, "add a range")
         await change([bounds], [])

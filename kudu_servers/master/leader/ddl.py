@@ -48,6 +48,8 @@ async def create_table(leader: Leader, message: pb.CreateTableRequestPB, respons
     if message.extra_configs.get(VERSION_COLUMN):
         _check_versions_enforced(leader, ())
     _check_free(leader, plan.table.name)
+    if plan.tablets and _may_hold_back(leader, message):
+        check_tablets_can_start(leader, plan.table.num_replicas, "create a table")
     if leader.flags["enable_metadata_cleanup_for_deleted_tables_and_tablets"]:
         plan.table.CopyFrom(with_forgotten_before(plan.table, 0))
     response.table_id = new_id()
@@ -70,30 +72,36 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
         _check_versions_enforced(leader, table.tablets)
     if message.HasField("new_table_name"):
         _check_free(leader, plan.table.name)
-    # Any other caller may rely on a prompt success, and on the tablets' starting later, as in Kudu.
-    if plan.tablets and pb.AlterationExtrasPB.FromString(message.SerializeToString()).waits_for_tablets \
-            and all(leader.flags[f"catalog_manager_check_ts_count_for_{verb}_table"] for verb in ("create", "alter")):
-        check_can_add_range(leader, plan.table.num_replicas)
+    if plan.tablets and _may_hold_back(leader, message) \
+            and leader.flags["catalog_manager_check_ts_count_for_alter_table"]:
+        check_tablets_can_start(leader, plan.table.num_replicas, "add a range", frees_space=bool(plan.dropped))
     dropped = await commit_alteration(leader, table, plan)
     response.table_id = table.id
     _log.info("user %r altered %s: version %d, %d tablets added, %d dropped", user, table, plan.table.version,
               len(plan.tablets), len(dropped))
 
 
-def check_can_add_range(leader: Leader, factor: int) -> None:
-    """Refuse a range for now if its tablets could not start. Until they did, all lookups of their table would fail.
+def _may_hold_back(leader: Leader, message: pb.CreateTableRequestPB | pb.AlterTableRequestPB) -> bool:
+    """A caller that does not wait for its tablets may rely on a prompt success, and on their starting later."""
+    return bool(leader.flags["catalog_manager_check_ts_count_for_create_table"]
+                and pb.AlterationExtrasPB.FromString(message.SerializeToString()).waits_for_tablets)
 
-    Our clients retry after this status, so their alteration outlasts the restart of a server.
+
+def check_tablets_can_start(leader: Leader, factor: int, action: str, *, frees_space: bool = False) -> None:
+    """Refuse new tablets for now if they could not start. Until they did, all lookups of their table would fail.
+
+    Our clients retry after this status, so their request outlasts the restart of a server. A request that frees space
+    does not wait for any, because nothing else may ever free it.
     """
     servers = leader.tasks.candidates()
-    roomy = [one for one in servers if not leader.tservers.by_uuid[one.server].lacks_space]
+    roomy = [one for one in servers if frees_space or not leader.tservers.by_uuid[one.server].lacks_space]
     if (count := machine_count(servers)) < factor:
         shortage = "can take replicas"
     elif not is_majority(count := machine_count(roomy), factor):
         shortage = "have disk space for replicas"
     else:
         return
-    raise MasterRefusal(f"not enough live tablet servers to add a range: the replication factor is {factor}, and the "
+    raise MasterRefusal(f"not enough live tablet servers to {action}: the replication factor is {factor}, and the "
                         f"number of machines that {shortage} is {count}", AppStatus.SERVICE_UNAVAILABLE)
 
 

@@ -114,6 +114,7 @@ class Catalog:
                 setattr(request, field, value)
         for config, setting in (extra_configs or {}).items():
             request.extra_configs[config] = setting
+        _announce_waiting(request)
         try:
             table_id = await TableChange(self._masters, deadline).create(request, _features(schema, partitions))
         except ClusterError as error:
@@ -146,7 +147,7 @@ class Catalog:
         try:
             features = fill(request)
             if any(step.HasField("add_range_partition") for step in request.alter_schema_steps):
-                request.MergeFromString(pb.AlterationExtrasPB(waits_for_tablets=True).SerializeToString())
+                _announce_waiting(request)
             await TableChange(self._masters, deadline).alter(request, features)
         except ClusterError as error:
             if getattr(error, "repeated", False):
@@ -196,6 +197,11 @@ class Catalog:
         while not (response := await self._masters.call(method, request, deadline)).done:
             await deadline.pause("the tablets are not ready", method, at_most_s=_POLL_S_MAX)
         return response
+
+
+def _announce_waiting(request: pb.CreateTableRequestPB | pb.AlterTableRequestPB) -> None:
+    """Let the master hold the request back while its new tablets could not start."""
+    request.MergeFromString(pb.AlterationExtrasPB(waits_for_tablets=True).SerializeToString())
 
 
 def _with_context(error: ClusterError, context: str) -> ClusterError:

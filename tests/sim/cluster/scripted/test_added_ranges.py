@@ -26,6 +26,15 @@ def add_range(client):
     return with_new_range(client).alter()
 
 
+def add_range_without_waiting(client):
+    async def alter():
+        await client.cluster.masters.call("AlterTable", request, Deadline(3), features)
+
+    request = pb.AlterTableRequestPB(table={"table_name": "t"})
+    features = with_new_range(client).put(request)
+    client.run(alter())
+
+
 def reserve(cluster, servers, size_bytes):
     for server in servers:
         cluster.set_flag(server, "fs_data_dirs_reserved_bytes", size_bytes)
@@ -54,17 +63,31 @@ def test_a_range_waits_for_servers_and_its_table_stays_available(cluster, client
 
 
 def test_the_range_of_a_kudu_client_is_accepted_at_once_and_starts_later(cluster, client):
-    async def alter():
-        await client.cluster.masters.call("AlterTable", request, Deadline(3), features)
-
     create_ranged(client, "t", [(0, 10)])
     lose_a_server(cluster)
-    request = pb.AlterTableRequestPB(table={"table_name": "t"})
-    features = with_new_range(client).put(request)
-    client.run(alter())
+    add_range_without_waiting(client)
     cluster.restore()
     write_keys(client.table("t"), [1, 11])
     assert keys_of(client.table("t")) == [1, 11]
+
+
+def test_a_table_is_not_created_while_most_disks_are_full(cluster, client):
+    fill_two_disks(cluster)
+    with cluster.connect(admin_timeout_ms=3000) as other, pytest.raises(KuduTimedOut, match="disk space"):
+        create_ranged(other, "t", [(0, 10)])
+    write_keys(create_ranged(client, "t", [(0, 10)], replicas=1), [1])
+
+
+def test_an_alteration_that_drops_a_range_does_not_wait_for_the_space_that_it_frees(cluster, client):
+    write_keys(create_ranged(client, "t", [(0, 10)]), [1])
+    fill_two_disks(cluster)
+    with cluster.connect(admin_timeout_ms=1000) as other, pytest.raises(KuduTimedOut, match="tablets are not ready"):
+        alterer = with_new_range(other)
+        alterer.drop_range_partition({"id": 0}, {"id": 10})
+        alterer.alter()
+    reserve(cluster, cluster.tservers[:2], 0)
+    write_keys(client.table("t"), [11])
+    assert keys_of(client.table("t")) == [11]
 
 
 def test_one_full_disk_of_three_does_not_hold_a_range_back(cluster, client):
