@@ -109,6 +109,7 @@ class SurveyedTable:
     authz_token: pb.SignedTokenPB | None = None
     partition_schema: pb.PartitionSchemaPB | None = None
     is_soft_deleted: bool = False
+    unstarted_count: int = 0        # of new tablets that have had no leader yet, which `tablets` lacks
 
 
 @dataclass(slots=True)

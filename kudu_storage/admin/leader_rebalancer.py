@@ -12,7 +12,7 @@ from kudu_storage.admin.membership import Membership, NoLeader
 from kudu_storage.admin.rebalancer import inspect
 from kudu_storage.admin.rebalancing.layout import TabletLayout
 from kudu_storage.admin.rebalancing.leaders import Transfer, plan_transfers
-from kudu_storage.admin.survey import SurveySettings
+from kudu_storage.admin.survey import BRIEF_START_WAIT_S, SurveySettings
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError
 
@@ -33,7 +33,7 @@ class LeaderBalance(NamedTuple):
 
 async def rebalance_leaders(cluster: Cluster, timeout_s: float, *, dry_run: bool = False) -> LeaderBalance:
     """Transfer until a survey shows nothing to do. Raises ClusterError, also after `timeout_s` without progress."""
-    settings, turns = SurveySettings(timeout_s), asyncio.Semaphore(_AT_ONCE)
+    settings, turns = SurveySettings(timeout_s, start_wait_s=BRIEF_START_WAIT_S), asyncio.Semaphore(_AT_ONCE)
     deadline, fewest, transfer_count = Deadline(timeout_s), sys.maxsize, 0
 
     async def attempt(transfer: Transfer) -> str | None:

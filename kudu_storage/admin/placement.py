@@ -15,6 +15,7 @@ from kudu_storage.schema.partition import Partition
 # kudu.consensus.RaftPeerPB.Role, kudu.master.ReplicaTypeFilter
 _FOLLOWER, _LEADER = 0, 1
 _ANY_REPLICA: Final = 0
+_TABLET_IDS_AT_ONCE: Final = 1000
 
 
 class PlacedReplica(NamedTuple):
@@ -53,17 +54,38 @@ async def tablets_of(masters: Masters, table_id: str, deadline: Deadline) -> lis
     return list(found.values())
 
 
+async def started_tablets_of(masters: Masters, table_id: str, deadline: Deadline, *,
+                             is_soft_deleted: bool) -> tuple[list[PlacedTablet], int]:
+    """Fetch the locations of a table's tablets that have started, and count the others, for which tablets_of() waits.
+    """
+    listed: pb.ListTablesResponsePB = await masters.call("ListTables", pb.ListTablesRequestPB(
+        list_tablet_with_partition=True, show_soft_deleted=is_soft_deleted), deadline)
+    ids = [tablet.tablet_id.encode() for table in listed.tables if table.id.decode() == table_id
+           for tablet in table.tablet_with_partition]
+    if not ids:     # The table is gone, or the master is too old to list tablets.
+        return await tablets_of(masters, table_id, deadline), 0
+    found: list[PlacedTablet] = []
+    for first in range(0, len(ids), _TABLET_IDS_AT_ONCE):
+        found += _placed(await _locations(masters, ids[first:first + _TABLET_IDS_AT_ONCE], deadline))
+    return sorted(found, key=lambda tablet: tablet.partition.start), len(ids) - len(found)
+
+
 async def tablet_of(masters: Masters, tablet_id: str, deadline: Deadline) -> PlacedTablet:
     """Fetch the locations of one tablet. Raises KuduNotFound."""
-    request = pb.GetTabletLocationsRequestPB(tablet_ids=[tablet_id.encode()], intern_ts_infos_in_response=True,
-                                             replica_type_filter=_ANY_REPLICA)
-    response: pb.GetTabletLocationsResponsePB = await masters.call("GetTabletLocations", request, deadline)
+    response = await _locations(masters, [tablet_id.encode()], deadline)
     found = next((tablet for tablet in _placed(response) if tablet.id == tablet_id), None)
     if found is None:
         if response.errors:
             raise statuses.error_of(response.errors[0].status)
         raise statuses.cluster_error(statuses.NOT_FOUND, f"tablet {tablet_id} was not found")
     return found
+
+
+async def _locations(masters: Masters, tablet_ids: list[bytes], deadline: Deadline) -> pb.GetTabletLocationsResponsePB:
+    request = pb.GetTabletLocationsRequestPB(tablet_ids=tablet_ids, intern_ts_infos_in_response=True,
+                                             replica_type_filter=_ANY_REPLICA)
+    response: pb.GetTabletLocationsResponsePB = await masters.call("GetTabletLocations", request, deadline)
+    return response
 
 
 def _placed(response: pb.GetTableLocationsResponsePB | pb.GetTabletLocationsResponsePB) -> list[PlacedTablet]:

@@ -20,7 +20,7 @@ from kudu_storage.admin.health import (
     Trouble,
     judge_tablet,
 )
-from kudu_storage.admin.placement import tablet_of, tablets_of
+from kudu_storage.admin.placement import PlacedTablet, started_tablets_of, tablet_of, tablets_of
 from kudu_storage.admin.rebalancing.machines import machine_of
 from kudu_storage.admin.single_server import SingleServer, is_unauthorized
 from kudu_storage.background.tasks import start_task
@@ -28,7 +28,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound, KuduStorageError
+from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound, KuduStorageError, KuduTimedOut
 from kudu_storage.protos import enum_name, pb
 
 if TYPE_CHECKING:
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
+BRIEF_START_WAIT_S: Final = 10.0        # for commands that need only the tablets that can have rows
 _TRANSACTIONS: Final = "kudu_system.kudu_transactions"
 _NO_STATE: Final = 1            # kudu.master.TServerStatePB
 # The names and tags by which each category of flags is requested.
@@ -53,6 +54,8 @@ class SurveySettings:
         takes_table, takes_tablet: Filters by table name and by tablet id.
         with_soft_deleted: Whether to include soft-deleted tables, which ksck leaves out.
         with_disks: Whether to ask the tablet servers for their free space.
+        start_wait_s: The time after which new tablets that have not started are only counted. With None, they stop the
+            survey after its timeout, as in Kudu.
     """
 
     timeout_s: float = 60.0
@@ -64,6 +67,7 @@ class SurveySettings:
     takes_tablet: Callable[[str], bool] = lambda tablet_id: True
     with_soft_deleted: bool = False
     with_disks: bool = False
+    start_wait_s: float | None = None
 
 
 def trouble_of(error: KuduStorageError) -> Trouble:
@@ -229,14 +233,23 @@ class _Asking:
             table={"table_name": name} if table_id is None else {"table_id": table_id.encode()})
         try:
             response: pb.GetTableSchemaResponsePB = await masters.call("GetTableSchema", request, deadline)
-            tablets = await tablets_of(masters, response.table_id.decode(), deadline)
+            tablets, unstarted_count = await self._tablets(response.table_id.decode(), is_soft_deleted)
         except KuduNotFound:
             return None
         wanted = [tablet for tablet in tablets if self._settings.takes_tablet(tablet.id)]
         self._has_more_tablets |= len(wanted) < len(tablets)
         return SurveyedTable(response.table_id.decode(), name, response.num_replicas, wanted, response.schema.columns,
                              response.authz_token if response.HasField("authz_token") else None,
-                             response.partition_schema, is_soft_deleted)
+                             response.partition_schema, is_soft_deleted, unstarted_count)
+
+    async def _tablets(self, table_id: str, is_soft_deleted: bool) -> tuple[list[PlacedTablet], int]:
+        masters, timeout_s, wait_s = self._cluster.masters, self._settings.timeout_s, self._settings.start_wait_s
+        try:
+            return await tablets_of(masters, table_id, Deadline(min(timeout_s, wait_s or timeout_s))), 0
+        except KuduTimedOut:
+            if wait_s is None:
+                raise
+        return await started_tablets_of(masters, table_id, Deadline(timeout_s), is_soft_deleted=is_soft_deleted)
 
 
 async def _within(what: str, asked: Awaitable[_Result]) -> _Result:

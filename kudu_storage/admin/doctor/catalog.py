@@ -29,7 +29,7 @@ _REBUILD: Final = Step(
 
 def missing_tablet_count(table: SurveyedTable) -> int:
     """Count the hash buckets that have no tablet, in the ranges that have one."""
-    if table.partition_schema is None:
+    if table.partition_schema is None or table.unstarted_count:
         return 0
     try:
         partitioning = PartitionSchema.from_pb(table.partition_schema,
@@ -46,6 +46,7 @@ def catalog_findings(evidence: Evidence) -> Iterator[Finding]:
             Step("Start the tablet servers with these masters in --tserver_master_addrs. If they are running, their "
                  "logs say why their heartbeats fail."), _RIGHT_DIRECTORIES])
     yield from _unknown_tablets(evidence)
+    yield from _unstarted_tablets(evidence)
     if evidence.outdated_tables:
         yield Finding(f"The masters' catalog is out of date: tablet servers have a newer schema of "
                       f"{tables_named(evidence.outdated_tables)}.", [_RIGHT_DIRECTORIES, _REBUILD])
@@ -54,6 +55,16 @@ def catalog_findings(evidence: Evidence) -> Iterator[Finding]:
                       f"{tables_named(counts)}, so the rows of some hash buckets can be neither read nor written.", [
             Step("If the catalog was rebuilt without some tablet servers, rebuild it again with all of them."),
             Step("If those tablets are lost for good, restore the tables from a backup.")])
+
+
+def _unstarted_tablets(evidence: Evidence) -> Iterator[Finding]:
+    if tables := [table for table in evidence.tables.values() if table.unstarted_count]:
+        yield Finding(f"Clients cannot use {tables_named([table.name for table in tables])}, because "
+                      f"{counted(sum(table.unstarted_count for table in tables), 'new tablet')} could not start.", [
+            Step("Start or add tablet servers, end their maintenance mode, or free disk space. A new tablet starts by "
+                 "itself once there is a live server outside of maintenance mode for each replica, and most of them "
+                 "have space."),
+            Step("If a table or a range partition has just been created, you can drop it again.")])
 
 
 def _unknown_tablets(evidence: Evidence) -> Iterator[Finding]:

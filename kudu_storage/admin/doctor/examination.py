@@ -18,6 +18,7 @@ from kudu_storage.admin.doctor.settling import settled_survey
 from kudu_storage.admin.health import SurveyedServer
 from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of
 from kudu_storage.admin.single_server import CATALOG, PRIVILEGES, lacks_service
+from kudu_storage.admin.survey import BRIEF_START_WAIT_S
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
@@ -39,15 +40,15 @@ _MISSED_HEARTBEATS: Final = 3
 _TABLET_IDS_AT_ONCE: Final = 1000
 
 
-async def examine(cluster: Cluster, timeout_s: float) -> Evidence:
+async def examine(cluster: Cluster, timeout_s: float, start_wait_s: float = BRIEF_START_WAIT_S) -> Evidence:
     """Ask all servers, concurrently. What a concurrent move, election or DDL can cause counts only if seen twice."""
-    first = await _Examination(cluster, timeout_s).run()
+    first = await _Examination(cluster, timeout_s).run(start_wait_s)
     changed = {one.tablet.id for one in first.failed_probes if one.kind is Probe.CHANGED}
     if first.report.errors:
         evidence, changed = first, set()
     elif changed or first.missing_tablet_counts:
         await asyncio.sleep(2 * RETRY_S)
-        evidence = await _Examination(cluster, timeout_s).run()
+        evidence = await _Examination(cluster, timeout_s).run(start_wait_s)
     else:
         return first
     evidence.failed_probes = [one for one in evidence.failed_probes
@@ -60,8 +61,8 @@ class _Examination:
         self._cluster, self._timeout_s = cluster, timeout_s
         self._flags: dict[str, dict[str, str]] = defaultdict(dict)      # by server
 
-    async def run(self) -> Evidence:
-        found, report = await settled_survey(self._cluster, self._timeout_s)
+    async def run(self, start_wait_s: float) -> Evidence:
+        found, report = await settled_survey(self._cluster, self._timeout_s, start_wait_s)
         evidence = self._evidence = Evidence(report, examined_at=time.time(),
                                              patience_s=min(self._timeout_s, _PATIENCE_S_MIN))
         masters = self._masters = [master for master in found.masters if master.trouble is None]

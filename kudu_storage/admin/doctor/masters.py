@@ -34,8 +34,8 @@ def master_findings(evidence: Evidence) -> Iterator[Finding]:
         yield _lost_majority(evidence, down, [master for master in up if master.uuid in voters])
     else:
         yield Finding(f"The masters cannot list the cluster's servers and tables: {survey.stopped_by}.", [
-            Step("This heals by itself within seconds if the masters are starting or electing a leader, or a table is "
-                 "being created. Otherwise check the masters' logs, and that they can reach each other.")])
+            Step("This heals by itself within seconds if the masters are starting or electing a leader. Otherwise "
+                 "check the masters' logs, and that they can reach each other.")])
 
 
 def _voters(masters: Sequence[SurveyedServer]) -> dict[str, str]:

@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 _SETTLING_S: Final = 3.0
 
 
-async def settled_survey(cluster: Cluster, timeout_s: float) -> tuple[Survey, Report]:
+async def settled_survey(cluster: Cluster, timeout_s: float, start_wait_s: float) -> tuple[Survey, Report]:
     """Return the last survey, and its report without the tablets that are newer than the first and not ready yet.
 
     If a server fails, the survey is not repeated: that is a finding anyway, and each survey would wait for it.
     """
-    settings = SurveySettings(timeout_s, with_soft_deleted=True)
+    settings = SurveySettings(timeout_s, with_soft_deleted=True, start_wait_s=start_wait_s)
     report = judge(found := await survey(cluster, settings))
     older, deadline = {tablet.id for tablet in report.tablets}, Deadline(min(timeout_s, _SETTLING_S))
     while _unhealthy(report) & older and _all_respond(found) and deadline.left_s > RETRY_S:

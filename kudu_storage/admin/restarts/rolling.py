@@ -122,7 +122,8 @@ class RollingRestart:
                 {target.uuid}, allow_unreplicated=self._settings.allow_unreplicated)
 
         server = SingleServer(self._cluster.servers, target.address, self._settings.timeout_s)
-        if obstacles():
+        # New tablets may have waited for the previous server's maintenance to end. The survey gives them time to start.
+        if obstacles() or any(table.unstarted_count for table in self._evidence.tables.values()):
             await self._examine_until(f"{target} to be safe to stop", obstacles)
         async with self._undo_log.undoing():        # S3
             if target.kind == "tserver":

@@ -43,7 +43,8 @@ def doctor(masters: tuple[Address, ...], connection: Connection, check_locations
     from kudu_storage.admin.doctor.examination import examine
     from kudu_storage.admin.doctor.scrubs import scrub_summary
 
-    evidence = connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s))
+    evidence = connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s,
+                                                               start_wait_s=connection.timeout_s))
     findings = diagnose(evidence, check_locations=check_locations)
     ByteExactOutput().write(scrub_summary(evidence)
                             + findings_text(findings, list(security_flags(click.get_current_context()))))

@@ -1,0 +1,38 @@
+"""The doctor and safe restarts beside new tablets that cannot start, whose table the masters refuse to locate."""
+from __future__ import annotations
+
+import pytest
+from support.commands import run_ours
+from support.servers.ranged_tables import create_ranged, keys_of
+
+from sim.cluster.scripted.test_added_ranges import add_range_without_waiting, fill_two_disks
+from sim.cluster.scripted.test_safe_restarts import objection, only, rolling_restart
+
+TIMEOUT = "--timeout_ms=3000"
+
+
+@pytest.mark.slow
+def test_a_tablet_that_cannot_start_hides_neither_its_cause_nor_the_other_tablets(cluster, client):
+    create_ranged(client, "t", [(0, 10)])
+    fill_two_disks(cluster)
+    add_range_without_waiting(client)
+    done = run_ours("cluster", "doctor", cluster.master_addresses, TIMEOUT)
+    assert done.returncode == 1 and 'table "t", because 1 new tablet could not start' in done.stdout
+    assert "out of disk space" in done.stdout and "catalog" not in done.stdout
+    assert '1 tablet of table "t" would have no working' in objection(cluster, cluster.tservers[2], flags=[TIMEOUT])
+
+
+@pytest.mark.slow
+def test_a_range_that_waits_for_a_restarted_server_starts_before_the_next_restart(cluster, client):
+    def restart(server):
+        if restarted:
+            assert keys_of(client.table("t"), timeout_ms=3000) == []
+        else:
+            add_range_without_waiting(client)
+        cluster.restart(server)
+        restarted.append(server)
+
+    restarted = []
+    create_ranged(client, "t", [(0, 10)])
+    done = rolling_restart(cluster, restart, only(*cluster.tservers[:2]), TIMEOUT, "--wait_secs=20")
+    assert (done.returncode, len(restarted)) == (0, 2), done
