@@ -52,9 +52,16 @@ def _has_nanoseconds(value: object) -> bool:
     return isinstance(value, datetime.datetime) and getattr(value, "nanosecond", 0) > 0      # NaT has NaN.
 
 
+def _is_null(node: Node, parameters: Parameters) -> bool:
+    if node["class"] == "PARAMETER":
+        return parameters.get(fold(node["identifier"])) is None
+    return bool(node.get("literal", {}).get("kind") == "NULL_LITERAL")
+
+
 def _refuse_rounded_text(comparison: Comparison, parameters: Parameters) -> None:
     column = comparison.column
-    constants = [(operator, constant_of(operand, parameters)) for operator, operand in comparison.operands]
+    constants = [(operator, constant_of(operand, parameters)) for operator, operand in comparison.operands
+                 if not _is_null(operand, parameters)]
     # Any other operand may give the comparison a wider type than the column's.
     if PYTHON_TYPES[column.type.name] in (int, Decimal) and all(type(value) in (str, int) for _, value in constants):
         for operator, text in constants:

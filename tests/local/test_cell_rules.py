@@ -295,6 +295,7 @@ def test_sql_changes_no_row_for_a_value_that_duckdb_would_round(new_table):
     table.insert(row := (8, Decimal("7.6"), "7.6", NOON.replace(tzinfo=datetime.UTC)))
     later = pandas.Timestamp(row[-1]) + pandas.Timedelta(1)
     for condition, *params in [("k = ?", "7.6"), ("'76e-1' = X.K",), ("k IN (1, ' 7.6')",), ("t = ?", later),
+                               ("k IN ('7.6', NULL)",), ("k IN (?, ?)", None, "7.6"),
                                ("s = '' OR k BETWEEN '8.4' AND 9",), ("price = '7.55'",), ("t IN ?", [later])]:
         for statement in ("DELETE FROM {} x", "UPDATE {} x SET s = ''"):
             with pytest.raises(InvalidArgument, match="lose digits"):
