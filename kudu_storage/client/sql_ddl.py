@@ -126,15 +126,17 @@ class _Executor:
     def _create(self, statement: ddl.CreateTable, query_schema: Any) -> ddl.DdlResult:
         if statement.comment is not None and "comment" in statement.properties:
             raise InvalidArgument("the table's comment is given twice: by COMMENT and in TBLPROPERTIES")
-        is_copy = statement.like is not None        # then the user has written no time to warn of
-        if statement.like is not None:
-            model = parse_ddl(script_of(self._text_of(self._open(statement.like))).statements[0])
+        name, evaluator = statement.table, self._evaluator
+        if statement.like is None:
+            schema = definitions.schema_of(statement, query_schema, evaluator)
+        else:
+            # The user has written no time to warn of, and the columns may have defaults that new ones must not.
+            original, evaluator = self._open(statement.like), Evaluator()
+            schema, model = original.schema, parse_ddl(script_of(self._text_of(original)).statements[0])
             assert isinstance(model, ddl.CreateTable)
             statement = replace(model, table=statement.table, if_not_exists=statement.if_not_exists,
                                 comment=model.comment if statement.comment is None else statement.comment,
                                 properties={**model.properties, **statement.properties})
-        evaluator = Evaluator() if is_copy else self._evaluator
-        name, schema = statement.table, definitions.schema_of(statement, query_schema, evaluator)
         partitions = definitions.partitions_of(statement.partition_by, schema, evaluator)
         settings = definitions.settings_of(statement.properties, name, self._client.master_addrs)
         if settings.comment is None:
