@@ -88,10 +88,10 @@ def _refuse_duplicates(cursor: SqlConnection, keys: Any, table: str, target: Tar
     listed = ", ".join(f"{value} AS k{place}" for place, value in enumerate(compared))
     cursor.register(_NEW_KEYS, keys.rename_columns(column_names(schema)[:len(names)]))
     found = cursor.sql(f"""
-        WITH new AS (SELECT {listed}, count(*) AS n FROM {quote(_NEW_KEYS)} GROUP BY ALL),
-             old AS (SELECT {listed}, 1 AS n FROM {quote(table)})
         SELECT new.* EXCLUDE (n), new.n - 1 + coalesce(old.n, 0) AS rejected, sum(rejected) OVER ()::BIGINT
-        FROM new LEFT JOIN old USING ({', '.join(f'k{place}' for place in range(len(names)))})
+        FROM (SELECT {listed}, count(*) AS n FROM {quote(_NEW_KEYS)} GROUP BY ALL) AS new
+        LEFT JOIN (SELECT {listed}, 1 AS n FROM {quote(table)}) AS old
+        USING ({', '.join(f'k{place}' for place in range(len(names)))})
         WHERE rejected > 0 ORDER BY ALL LIMIT {_ERRORS_MAX}""").to_arrow_table()
     if len(found):
         raise RowErrors([_duplicate(found, row, target, operation) for row in range(len(found))],
