@@ -29,7 +29,8 @@ _CELL_FLAG: Final = "max_cell_size_bytes"
 
 async def destination_of(cluster: Cluster, table: TableInfo, op: RowOp, timeout_s: float) -> TrialTarget:
     """Fetch the table's current ranges and its servers' cell size limit. Raises ClusterError."""
-    tablets = await cluster.locations.map_of(table, Deadline(timeout_s))
+    deadline = Deadline(timeout_s)
+    tablets = await cluster.locations.map_of(table, deadline, newer_than=deadline.began_at)
 
     def check(batch: RowBatch, error_limit: int) -> WriteReport:
         _, uncovered = tablets.router.split(batch)

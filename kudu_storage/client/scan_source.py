@@ -1,7 +1,6 @@
 """A cluster's tables as sources for query engines."""
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -9,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.table_scan import TableScan, tablets_with_matches
+from kudu_storage.client.cluster.table_scan import TableScan, leave_no_room, tablets_with_matches
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.scan_pass import ScanPass
 from kudu_storage.common.limits import MIB
@@ -20,8 +19,6 @@ from kudu_storage.table.rankings import Ranking, key_direction
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.cluster.tablets import Tablet
     from kudu_storage.client.settings import ClientSettings
     from kudu_storage.client.table import Table
@@ -80,7 +77,7 @@ class TableSource:
                 if at.timestamp is None:
                     return self._pass(spec, [])
         # Only now, so that every range with rows in the snapshot is among them.
-        tablets = asked if _leave_no_room(asked) else self._tablets(spec)
+        tablets = asked if leave_no_room(asked) else self._tablets(spec)
         if first is not None:
             if not is_probe and [tablet.id for tablet in tablets] == [tablet.id for tablet in asked]:
                 return first
@@ -95,8 +92,8 @@ class TableSource:
 
     def _tablets(self, spec: ScanSpec, *, is_current: bool = True) -> list[Tablet]:
         client = self._table.client
-        find = _current_tablets if is_current else tablets_with_matches
-        return [tablet for tablet in client.run(find(client.cluster, self._table.info, spec))
+        spec = replace(spec, needs_all_ranges=is_current)
+        return [tablet for tablet in client.run(tablets_with_matches(client.cluster, self._table.info, spec))
                 if self._tablet_id in (None, tablet.id)]
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
@@ -113,16 +110,6 @@ class TableSource:
         return row_count
 
 
-async def _current_tablets(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> list[Tablet]:
-    """Like tablets_with_matches(), but ask the master again if another client could have added a range."""
-    now = asyncio.get_running_loop().time()
-    tablets = await tablets_with_matches(cluster, table, spec)
-    if _leave_no_room(tablets):
-        return tablets
-    await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now)
-    return await tablets_with_matches(cluster, table, spec)
-
-
 def _probe_for(spec: ScanSpec) -> ScanSpec:
     """Return a scan of one cell. One without columns would count rows, which needs the privilege to read them all."""
     return ScanSpec(spec.columns.project(spec.columns.names[:1]), read_mode=AT_SNAPSHOT, limit=1)
@@ -133,11 +120,6 @@ def _may_begin_alone(spec: ScanSpec, tablets: Sequence[Tablet]) -> bool:
     if spec.rankings or spec.limits_each_tablet:
         return len(tablets) == 1 or not spec.predicates
     return len(tablets) == 1 or spec.limit is not None or spec.by_key
-
-
-def _leave_no_room(tablets: Sequence[Tablet]) -> bool:
-    """Whether the tablets are of an unbounded range, beside which there can be no other."""
-    return bool(tablets) and not (tablets[0].partition.range_start or tablets[0].partition.range_end)
 
 
 async def _live_row_count(client: Client, table_id: str) -> int | None:

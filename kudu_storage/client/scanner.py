@@ -262,7 +262,8 @@ class BaseScanner(ScanSettings[_Table]):
     def _for_change(self, timeout: Duration | None) -> Self:
         """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
         timeout_s = required_timeout(timeout, "a change by predicate")
-        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True)
+        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True,
+                                              needs_all_ranges=True)
 
 
 class Scanner(BaseScanner["Table"], ScanReads):

@@ -1,6 +1,7 @@
 """SQL for the asyncio client. DuckDB blocks, so statements run in worker threads, on a synchronous client.
 
 T1  The two clients exchange their latest timestamps around each statement, so each sees the writes of the other.
+    For that, the asyncio client also looks for new ranges after a statement that may have written.
 T2  A cancelled call ends only when its statement has stopped, so nothing more is sent afterwards.
 """
 from __future__ import annotations
@@ -70,6 +71,8 @@ class SqlThreads:
             self._calls.discard(call)
             if self._client is not None:
                 self._cluster.observe(self._client.cluster.latest_timestamp)        # T1
+            if arguments.get("writable"):
+                self._cluster.locations.doubted_until = asyncio.get_running_loop().time()
 
     async def close(self) -> None:
         """Interrupt the running statements, and close the synchronous client."""

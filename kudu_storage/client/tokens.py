@@ -212,7 +212,7 @@ async def read_token(cluster: Cluster, serialized_token: bytes,
     spec = _spec_of(table, message)
     if message.HasField("tablet_metadata"):
         return table, spec, [_tablet_of(message.tablet_metadata)]
-    found = await cluster.locations.map_of(table, deadline)
+    found = await cluster.locations.map_of(table, deadline, newer_than=deadline.began_at)
     return table, spec, _between(found, message.lower_bound_partition_key, message.upper_bound_partition_key)
 
 

@@ -16,11 +16,14 @@ from support.waiting import in_loop, wait_until
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage.client import aio
+from kudu_storage.client.cluster import lookups, table_scan
 from kudu_storage.errors import InvalidArgument, ReadOnly, RowErrors
+from kudu_storage.schema import builder, raw_cells
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 CREATE = "create table t (id bigint primary key, n int) partition by hash (id) partitions 2"
+RANGED = "create table r (id int primary key) partition by range (partition value = 1, partition value = 2)"
 ENDLESS = "insert into t select range, 1 from range(1000000000000)"
 # It writes some rows, and then keeps DuckDB busy without returning any.
 STALLING = f"set streaming_buffer_size = '10kB'; {ENDLESS} where range < 600000 or hash(range) = 1"
@@ -55,6 +58,20 @@ def test_a_table_is_created_from_a_query_and_joined(client: kudu.Client) -> None
         assert client.list_tables() == ["t"]
         with pytest.raises(RowErrors, match=r"1 rows are written.*'v' remains"):
             sql.execute("create table v primary key (id) as select 1 id from t")
+
+
+def test_rows_are_checked_for_a_table_named_new(client: kudu.Client) -> None:
+    client.sql("alter table t rename to new", writable=True)
+    assert client.sql("insert into new values (1, 1)", writable=True, check_first=True).fetchall() == [(1,)]
+
+
+def test_like_copies_a_default_that_a_new_column_cannot_get(client: kudu.Client) -> None:
+    with pytest.MonkeyPatch.context() as patch:     # as Kudu's clients and release 0.5 do
+        patch.setattr(builder, "default_cell_of", raw_cells.any_cell_of)
+        client.sql(f"alter table t add column ends timestamp default unix_micros_to_utc_timestamp({2**62})",
+                   writable=True)
+    client.sql("create table u like t; insert into u (id) values (1)", writable=True)
+    assert client.table("u").get(1) == (1, None, 2**62)
 
 
 def test_only_showing_needs_no_opt_in(client: kudu.Client) -> None:
@@ -124,6 +141,30 @@ def test_ctrl_c_stops_a_write_and_says_how_far_it_got(client: kudu.Client, state
             signal.signal(signal.SIGINT, handler)
         assert "not atomic" in "".join(traceback.format_exception_only(caught.value))
         assert sql.execute("insert into t values (-1, 1)").rowcount == 1
+
+
+def test_rows_are_checked_against_the_current_ranges(cluster: LocalCluster, client: kudu.Client) -> None:
+    client.sql(f"{RANGED}; upsert into r values (2)", writable=True)
+    with cluster.connect() as other:
+        other.sql("alter table r add range partition value = 3; alter table r drop range partition value = 2",
+                  writable=True)
+    client.sql("upsert into r values (3)", writable=True, check_first=True)
+    with pytest.raises(RowErrors, match="no row is written"):
+        client.sql("upsert into r values (1), (2)", writable=True, check_first=True)
+
+
+@in_loop
+async def test_the_asyncio_client_reads_a_range_that_its_sql_has_added(client: kudu.Client, monkeypatch) -> None:
+    for module in (lookups, table_scan):
+        monkeypatch.setattr(module, "MAP_FRESH_S", 3600)
+    client.sql(RANGED, writable=True)
+    async with aio.connect(client.master_addrs) as other:
+        table = await other.table("r")
+        assert await table.count() == 0
+        await other.sql("alter table r add range partition value = 3; insert into r values (3)", writable=True)
+        assert await table.count() == 1
+        await other.sql("alter table r add range partition value = 4; insert into r values (4)", writable=True)
+        assert await table.get(4) == (4,)
 
 
 @in_loop

@@ -125,10 +125,11 @@ class Lookup:
     async def _read_all(self) -> None:
         deadline, locations = self._deadline, self._cluster.locations
         tablets, positions = await locations.map_of(self._table, deadline), None
+        oldest_at = max(deadline.began_at - MAP_FRESH_S, locations.doubted_until)
         while True:
             parts, uncovered = tablets.router.split(self._keys.batch, positions)
             await self._read_parts(tablets, parts)
-            if tablets.made_at <= deadline.began_at - MAP_FRESH_S:
+            if tablets.made_at <= oldest_at:
                 self._unread.extend(uncovered)
             if not self._unread:
                 return

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -48,8 +48,17 @@ async def tablets_with_matches(cluster: Cluster, table: TableInfo, spec: ScanSpe
 
 
 async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> TabletMap:
-    now = asyncio.get_running_loop().time()
-    return await cluster.locations.map_of(table, Deadline(spec.timeout_s), newer_than=now - MAP_FRESH_S)
+    locations, deadline = cluster.locations, Deadline(spec.timeout_s)
+    found = await locations.map_of(table, deadline, newer_than=deadline.began_at - MAP_FRESH_S)
+    oldest_at = deadline.began_at if spec.needs_all_ranges else locations.doubted_until
+    if found.made_at > oldest_at or leave_no_room(found.tablets):
+        return found
+    return await locations.map_of(table, deadline, newer_than=oldest_at)
+
+
+def leave_no_room(tablets: Sequence[Tablet]) -> bool:
+    """Whether the tablets are of an unbounded range, beside which there can be no other."""
+    return bool(tablets) and not (tablets[0].partition.range_start or tablets[0].partition.range_end)
 
 
 def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:

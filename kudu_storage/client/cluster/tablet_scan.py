@@ -93,6 +93,7 @@ class ScanSpec:
     rankings: Sequence[Ranking] = ()            # a hint; only for a scan without `by_key` and `limit`
     limits_each_tablet: bool = False            # `limit` counts the rows of each tablet, and not those of all
     rechecks: bool = False                      # return no row that matches only by a NaN (S11)
+    needs_all_ranges: bool = False              # also one that another client has added a moment ago
     merges: bool = False                        # with `by_key`: the whole table is read in key order
     after: bytes | None = None                  # with `merges`: the key of the last row that an earlier scan returned
 

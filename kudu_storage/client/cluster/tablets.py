@@ -100,6 +100,7 @@ class Locations:
         self._masters = masters
         self._maps: dict[str, TabletMap] = {}
         self.loads: defaultdict[str, SharedTask[TabletMap]] = defaultdict(SharedTask)       # by table id
+        self.doubted_until = float("-inf")      # Earlier maps may lack a range to which this client's SQL has written.
 
     async def map_of(self, table: TableInfo, deadline: Deadline, *, newer_than: float = float("-inf")) -> TabletMap:
         """Return the table's map, fetching a new one unless the cached one was made after `newer_than`."""
