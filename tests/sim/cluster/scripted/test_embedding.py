@@ -11,7 +11,7 @@ import time
 import pytest
 from support.effort import tries
 
-from kudu_storage import Log, archive
+from kudu_storage import Log, archive, backup_directory
 from sim.cluster.kernel import kernel
 from sim.cluster.local_cluster import Machines
 from sim.cluster.processes import wait_for_steps
@@ -189,7 +189,7 @@ def append_and_back_up(arguments):
     log = Log.open(arguments[0], create=True, durability="os", segment_size="16KiB", compression="none")
     for _ in range(10):
         log.append(bytes(5000)).wait()
-    log.backup(arguments[1])
+    backup_directory(*arguments[:2])
     kernel.exit(0)
 
 
