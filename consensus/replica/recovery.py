@@ -103,6 +103,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         lost = _keep_torn_tail(directory, tablet_id, wal, disk, is_synced)
         opened.callback((log := open_log(wal, begin)).close)
         scan = scan_log(log.path)
+        check_log_start(scan.first_index, snapshot_path(directory, tablet_id))
         if snapshot is not None and snapshot.config and (not scan.first_index or _is_superseded(scan, begin)):
             metadata.adopt(begin.term, config_from(pb.RaftConfigPB.FromString(snapshot.config), names))
         if _is_superseded(scan, begin):
@@ -119,6 +120,11 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
                       log.first_index, oldest, _bytes_after(log, begin.index), lost > log.last)
         opened.pop_all()
     return found
+
+
+def check_log_start(first_index: int, snapshot_file: str) -> None:
+    if first_index > 1 and not exists(snapshot_file):
+        raise CorruptionError(f"there is no snapshot, but the log starts at index {first_index}", path=snapshot_file)
 
 
 def _keep_torn_tail(directory: str, tablet_id: str, wal: str, disk: Disk, is_synced: bool) -> OpId:

@@ -2,7 +2,7 @@
 
     what is corrupt         what is set aside           until it has caught up, the member votes (R17)
     the log                 the log                     by the last operation that the log had, if that is known
-    the snapshot            it, and an incomplete log   likewise; a state on disk is readmitted, to get a snapshot
+    the snapshot            it, and an incomplete log   likewise; a state on disk may predate any log, so it is readmitted
     the metadata            all three                   not at all: it has forgotten its votes, and is readmitted
     a record beside them    that file                   as usual
 
@@ -93,7 +93,7 @@ class Repair:
                 raise error
             if metadata is None:
                 return self._start_over(self._group_id(), floor.term if floor else 0)
-            if part == SNAPSHOT and self._needs_no_snapshot():
+            if part == SNAPSHOT and not self._is_on_disk and self._needs_no_snapshot():
                 return self._set_aside(SNAPSHOT)
             if floor is None or (part == SNAPSHOT and (self._is_on_disk or not floor.index)):
                 metadata.forget(has_history=True)
@@ -127,7 +127,7 @@ class Repair:
 
     def _needs_no_snapshot(self) -> bool:
         with contextlib.suppress(CorruptionError, NotFound):
-            return scan_log(self._path(LOG)).first_index == 1 and not exists(self._path(SNAPSHOT) + ".loading")
+            return scan_log(self._path(LOG)).first_index == 1
         return False
 
     def _group_id(self) -> int:

@@ -396,3 +396,31 @@ async def test_the_database_of_a_founder_that_yields_is_set_aside(tmp_path, lead
     await is_refilled(group)
     await group.__aexit__()
     assert b"the only copy" in min(tmp_path.glob("a/set-aside/*/1/snapshots/*/db")).read_bytes()
+
+
+async def founded_on_a_database(directory, kind=OnSqlite):
+    group, machine = Operated(directory, kind=kind, repair=True), kind(directory / "a.db")
+    machine.db.execute("insert into ops values (null, 0, ?)", [b"from before"])
+    await group.start("a", peers={"a": group.peers["a"]}, sm=machine)
+    await write(group, ["x"])
+    return group
+
+
+@pytest.mark.parametrize("name", "ab", ids=["the founder's is corrupt", "a later member's is missing"])
+@in_loop
+async def test_a_log_does_not_replace_the_snapshot_of_a_database_that_predates_it(tmp_path, name):
+    group = await founded_on_a_database(tmp_path)
+    for other in "bc":
+        await group.start(other, join=True)
+        await group.replicas["a"].change_config(add={other: group.peers[other]})
+        await until(lambda: len(group.replicas["a"].status().config.voters) == len(group.replicas))
+    await group.level()
+    await group.stop(name)
+    if name == "a":
+        flip(min(tmp_path.glob("a/snapshots/*/db")))
+    else:
+        shutil.rmtree(tmp_path / "b" / "snapshots")
+    repaired = await group.start(name, sm=OnSqlite(tmp_path / "empty.db"))
+    await is_refilled(group)
+    await group.__aexit__()
+    assert repaired.machine.payloads() == [b"from before", b"x"]
