@@ -237,6 +237,9 @@ class Comparison:
 
     def record_first_state(self, outcome: str | None) -> None:
         if outcome is not None:
+            if self._earlier.at(1) not in (SUCCESS, UNKNOWN, outcome):
+                _log.warning("the state of %s had another hash when its group began; unless its code has changed, it "
+                             "may now lack what the database had then", self._me)
             self.record(1, outcome)
         else:
             self._own, self.agreed_index = self._earlier.part(1, 1) if self._earlier.at(1) else Outcomes(2, 1), 1

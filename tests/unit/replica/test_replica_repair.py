@@ -424,3 +424,18 @@ async def test_a_log_does_not_replace_the_snapshot_of_a_database_that_predates_i
     await is_refilled(group)
     await group.__aexit__()
     assert repaired.machine.payloads() == [b"from before", b"x"]
+
+
+@in_loop
+async def test_a_replay_on_another_first_state_is_warned_of(tmp_path, caplog):
+    class Hashed(OnSqlite):
+        def state_hash(self):
+            return len(self.payloads())
+
+    group = await founded_on_a_database(tmp_path, Hashed)
+    await group.replicas["a"].query()
+    await group.stop("a")
+    assert "another hash" not in caplog.text
+    await (await group.start("a", sm=Hashed(tmp_path / "empty.db"))).ready()
+    await group.__aexit__()
+    assert "another hash" in caplog.text
