@@ -275,8 +275,6 @@ class RaftReplica(ReplicaCalls):
                               is_encrypted=self._key_provider is not None)
         found = await self._repaired(self._open_and_restore)
         try:
-            if self._disk_state is not None:
-                await to_the_end(self._snapshots.directories.remove_all_but, found.snapshot and found.snapshot.manifest)
             member = self._use(found)
             self._transport.on_copy = self._install
             self._transport.on_failure = self._failures.failed
@@ -295,6 +293,8 @@ class RaftReplica(ReplicaCalls):
         opening = in_thread(self._open)
         try:
             found = await shielded(opening)
+            if self._disk_state is not None:        # A load may need the space of what a crash has left.
+                await to_the_end(self._snapshots.directories.remove_all_but, found.snapshot and found.snapshot.manifest)
             self._require_starting()
             await self._restore(found)
         except BaseException:

@@ -439,3 +439,18 @@ async def test_a_replay_on_another_first_state_is_warned_of(tmp_path, caplog):
     await (await group.start("a", sm=Hashed(tmp_path / "empty.db"))).ready()
     await group.__aexit__()
     assert "another hash" in caplog.text
+
+
+@in_loop
+async def test_the_copy_that_a_crashed_load_has_left_is_removed_before_the_next_one(tmp_path):
+    class Checking(OnSqlite):
+        def load(self, directory):
+            assert not left.exists()
+            super().load(directory)
+
+    async with Operated(tmp_path, "a", OnSqlite, key=bytes(32)) as group:
+        await write(group, ["x"])
+        await group.replicas["a"].snapshot()
+        await group.stop("a")
+        (left := min(tmp_path.glob("a/snapshots/*")).with_suffix("." + "0" * 16)).mkdir()
+        assert (await group.start("a", sm=Checking(tmp_path / "empty.db"))).machine.load_count == 1
