@@ -93,7 +93,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         metadata = MetadataFile.open(path, first, names, disk, term=term_after_loss(snapshot.last.term),
                                      make_origin=partial(restored_origin, snapshot))
     make_directory(os.path.join(directory, "snapshots"), disk)
-    if _is_lost(wal, metadata, snapshot, me):       # Recreating the directory first would hide the loss after a crash.
+    if is_log_lost(wal, metadata, snapshot, me):    # Recreating the directory first would hide the loss after a crash.
         metadata.forget(has_history=repairs or snapshot is not None)
     make_directory(wal, disk)
     if not metadata.origin.admitted and not list_segments(wal):
@@ -163,7 +163,7 @@ def _bytes_after(log: Log, index: int) -> int:
                if one.first_index is not None and one.last_index is not None and one.last_index > index)
 
 
-def _is_lost(wal: str, metadata: MetadataFile, snapshot: StateSnapshot | None, me: str) -> bool:
+def is_log_lost(wal: str, metadata: MetadataFile, snapshot: StateSnapshot | None, me: str) -> bool:
     """Return whether a log is gone, and no vote floor covers that. Its directory is created before the first vote, but
     its first segment only with the first operation. Any committed config after the initial one was such an operation.
     """

@@ -107,7 +107,8 @@ def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
             yield f"member {name} has a newer log; recover that member"
     for name, error in views.items():
         if isinstance(error, AuthenticationRefused | NotFound):
-            yield f"member {name} may be running, but does not report its status: {error_text(error)}; stop it"
+            advice = "stop it" if isinstance(error, NotFound) else "check the --tls_* options"
+            yield f"member {name} may be running, but does not report its status: {error_text(error)}; {advice}"
     if survivor.was_shortened:
         yield ("this member has lost a part of its log, and would not start with a state on disk that is ahead of the "
                "rest; recover another")

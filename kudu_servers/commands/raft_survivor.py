@@ -5,12 +5,12 @@ import os
 
 from consensus.member.metadata import MetadataFile
 from consensus.raft.configuration import Config, Peer
-from consensus.raft.origin import Origin
+from consensus.raft.origin import UNKNOWN_FLOOR, Origin
 from consensus.replica.address_book import book_path, open_book
 from consensus.replica.backups import tablet_ids_in
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.outcome_file import outcomes_path, read_stored, write_stored
-from consensus.replica.recovery import open_replica, tablet_id_of
+from consensus.replica.recovery import check_log_start, is_log_lost, open_replica, tablet_id_of
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.configs import config_record
@@ -59,10 +59,15 @@ class Survivor:
         self.last_timestamp: int | None = None      # A snapshot has none.
         if is_dir(wal) and list_segments(wal):
             with Log.open(wal, read_only=True) as log:
+                check_log_start(log.first_index, snapshot_path(directory, self.tablet_id))
+                for _ in log.read():        # A dry run must find the corruption that would fail the recovery.
+                    pass
                 if log.last.index and log.last >= self.last:
                     self.last, self.last_timestamp = log.last, log.get(log.last.index).timestamp
         tail = torn_tail(wal, was_synced=False) if is_dir(wal) else None
         floor = max(self.origin.vote_floor, former_end(wal), MINIMUM_OPID if tail is None else tail.end)
+        if is_log_lost(wal, metadata, snapshot, self.name):
+            floor = UNKNOWN_FLOOR
         self.lacks_acknowledged = floor > self.last
         self.was_shortened = self.lacks_acknowledged and bool(self.origin.lost_term or floor > self.origin.vote_floor)
         if not self.last.index:

@@ -362,3 +362,22 @@ async def test_a_log_with_a_hole_in_its_unsynced_tail_is_recovered_only_by_force
     (data := bytearray(segment.read_bytes()))[4096:8192] = bytes(4096)
     segment.write_bytes(data)
     assert "lost a part of its log" in await recover(tmp_path / "crashed", run=refusal)
+
+
+@pytest.mark.parametrize(("fault", "text"), [("no log", "lost a part of its log"), ("no snapshot", "no snapshot"),
+                                             ("a corrupt entry", "checksum")])
+@in_loop
+async def test_a_dry_run_refuses_a_member_that_could_not_start(tmp_path, fault, text):
+    async with Operated(tmp_path, "ab", OnSqlite, segment_size="16KiB") as group:
+        for seed in range(12):
+            await (await group.leader()).propose(random.Random(seed).randbytes(9000))
+            await group.level()
+            if seed in (4, 6):
+                await group.replicas["a"].snapshot()
+    if fault == "a corrupt entry":
+        segment = sorted(tmp_path.glob("a/wals/*/wal-*"))[1]
+        (data := bytearray(segment.read_bytes()))[3000] ^= 1
+        segment.write_bytes(data)
+    else:
+        shutil.rmtree(tmp_path / "a" / ("wals" if fault == "no log" else "snapshots"))
+    assert text in await recover(tmp_path / "a", "--dry_run", run=refusal)
