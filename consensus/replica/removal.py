@@ -78,8 +78,14 @@ class RemovalWatch:
             raise CorruptionError(f"the record of this replica's removal is corrupt: {error}", path=self._path,
                                   advice="delete this file, so that the replica asks its peers again") from None
 
+    def activated(self, config: Config) -> None:
+        """A leader that truncates the config of the removal has added this replica again, perhaps at a lower index."""
+        if self._removal is not None and config.opid_index < self._removal.own_index:
+            self._removal = None
+
     def resume(self, member: Member) -> None:
         """Pass a known removal to a member that has just started."""
+        self.activated(member.raft.state.configs.active)
         if (removal := self._removal) is not None:
             member.driver.feed(Removed(removal.own_index, frozenset(removal.peers)))
             if self.is_removed:
@@ -90,7 +96,7 @@ class RemovalWatch:
         """Watch until cancelled. `config_of` is KrpcTransport.committed_config_of()."""
         while True:
             if (member := self._running()) is not None:
-                if self._removal is not None and not self.is_removed:
+                if member.raft.state.removal is not None and not self.is_removed:
                     self._removal = None
                     member.driver.feed(Removed(None))
                 await self._ask_peers(member, config_of)
@@ -124,7 +130,7 @@ class RemovalWatch:
 
     def _learn(self, member: Member, found: list[tuple[Config, int]]) -> None:
         state, newest = member.raft.state, member.raft.state.configs.committed
-        own_index, terms = newest.opid_index, state.terms       # The log may have caught up since the responses.
+        own_index, terms = state.configs.active.opid_index, state.terms     # The log may have caught up meanwhile.
         for config, term in found:
             if config.peer(self._me) is None:
                 own_term = terms.term_at(max(own_index, terms.base.index)) if config.opid_index <= own_index else 0
@@ -132,7 +138,7 @@ class RemovalWatch:
                 own_term = 0 if self._me in config.voters or state.lacks_acknowledged else terms.last.term
             if state.is_voter() and 0 < own_term <= term - TERM_JUMP_MIN:
                 config = Config(tuple(one for one in config.peers if one.peer_id != self._me),
-                                max(config.opid_index, state.configs.active.opid_index) + 1)
+                                max(config.opid_index, own_index) + 1)
             newest = max(newest, config, key=lambda one: one.opid_index)
         was_removed, active = self.is_removed, state.configs.active
         if (self._removal is not None and newest.opid_index <= self._removal.config_index) \

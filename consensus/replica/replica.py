@@ -810,6 +810,7 @@ class _Events:
 
     def config_activated(self, config: Config) -> None:
         self._replica._members.activated(config, self._replica._transport.set_address)
+        self._replica._removal.activated(config)
 
     def config_committed(self, config: Config) -> None:
         self._replica._members.committed(config)

@@ -381,3 +381,26 @@ async def test_a_dry_run_refuses_a_member_that_could_not_start(tmp_path, fault, 
     else:
         shutil.rmtree(tmp_path / "a" / ("wals" if fault == "no log" else "snapshots"))
     assert text in await recover(tmp_path / "a", "--dry_run", run=refusal)
+
+
+@pytest.mark.parametrize("uncommitted_count", [2, 3, 4, 20])        # Its promotion may get the index of that config.
+@in_loop
+async def test_a_member_with_an_uncommitted_config_learns_of_its_removal_and_can_return(tmp_path, uncommitted_count):
+    async with Operated(tmp_path) as group, group.client() as client:
+        await client.atransfer("b")
+        await healthy(client)
+        await asyncio.gather(*map(group.stop, "ac"))
+        b = group.replicas["b"]
+        with pytest.raises(Timeout):
+            await b.propose_many([b"lost"] * uncommitted_count, timeout=0.01)
+        with pytest.raises(Timeout):
+            await b.change_config(remove=["c"], force=True, timeout=0.01)
+        assert b.status().pending_config
+        await group.stop("b")
+        await recover(tmp_path / "a")
+        a, b = [await group.start(name) for name in "ab"]
+        await until(lambda: b.status().is_removed)
+        await a.change_config(add={"b": group.peers["b"]})
+        await until(lambda: "b" in a.status().config.voters and not list(tmp_path.glob("b/removal/*")))
+        await healthy(client)
+        assert await client.atransfer("b") == "b"
