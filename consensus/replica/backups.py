@@ -9,6 +9,7 @@ B2  A restored snapshot has no config. Its replica takes part in a first start l
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import secrets
 import shutil
@@ -159,6 +160,10 @@ def check_restored_group(directory: str, tablet_id: str) -> None:
     if tablet_id not in saved + started and set(saved) - set(started):
         raise InvalidArgument("this directory was restored from the backup of a group with another name",
                               path=directory, advice="give the replica the `group` that the backup was taken of")
+    if not saved and not os.path.exists(os.path.join(directory, "consensus-meta")) \
+            and glob.glob(f"{glob.escape(snapshot_path(directory, tablet_id))}.*"):
+        raise InvalidArgument("a restore into this directory has not finished", path=directory,
+                              advice="empty the directory, and restore the backup again")
 
 
 def restored_origin(snapshot: StateSnapshot) -> Origin:

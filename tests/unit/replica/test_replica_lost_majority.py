@@ -404,3 +404,15 @@ async def test_a_member_with_an_uncommitted_config_learns_of_its_removal_and_can
         await until(lambda: "b" in a.status().config.voters and not list(tmp_path.glob("b/removal/*")))
         await healthy(client)
         assert await client.atransfer("b") == "b"
+
+
+@in_loop
+async def test_an_interrupted_restore_does_not_start_as_an_empty_group(tmp_path):
+    async with Operated(tmp_path, "a", OnSqlite) as group, group.client() as client:
+        await client.apropose(b"x")
+        await client.abackup(tmp_path / "backup")
+    consensus.restore(tmp_path / "backup", tmp_path / "new" / "a", me="a")
+    min(tmp_path.glob("new/a/snapshots/*")).unlink()        # It is written last.
+    with pytest.raises(InvalidArgument, match="restore into this directory has not finished"):
+        async with Operated(tmp_path / "new", "a", OnSqlite):
+            pass
