@@ -50,9 +50,8 @@ def wanted_changes(add: Mapping[str, str] | None, remove: Iterable[str], changes
 
 def names_of(names: Any, what: str) -> tuple[str, ...]:
     """Return the names as a tuple. A single string is one name, not a list of letters."""
-    found = (names,) if isinstance(names, str) else names
     try:
-        return tuple(found)
+        return (names,) if isinstance(names, str) else tuple(names)
     except TypeError:
         raise WrongType(f"{what} must be a list of names, not {type(names).__name__} {names!r:.80}") from None
 

@@ -79,7 +79,8 @@ class CopySender:
                         return
                 except KuduStorageError as error:
                     self._failed(peer, f"the peer needs a snapshot, which could not be sent: {error}")
-                    if pin is not None and pin.manifest is not None and _is_corruption(error):
+                    cause = error.original if isinstance(error, RemoteError) else error
+                    if pin is not None and pin.manifest is not None and isinstance(cause, CorruptionError):
                         self._pinned_until[peer] = -math.inf
                         self._snapshots.replace(pin.manifest)
                     if pin is not None and self._loop.time() > self._pinned_until[peer]:
@@ -119,7 +120,3 @@ class CopySender:
                 await asyncio.sleep(self._retry_s)
         finally:
             self._snapshots.unpin(pin)
-
-
-def _is_corruption(error: KuduStorageError) -> bool:
-    return isinstance(error.original if isinstance(error, RemoteError) else error, CorruptionError)

@@ -59,8 +59,7 @@ class DiskState(StateMachine):
         if snapshot is not None and await to_the_end(self._directories.is_loading):
             index = await self._load(snapshot)
         else:
-            index = await self._applied_index()
-            if index > last_index:
+            if (index := await self._applied_index()) > last_index:
                 raise InvalidArgument(
                     f"the state machine has applied operation {index}, but this replica's log ends at operation "
                     f"{last_index}: the log was lost or is an older copy, or the state belongs to another replica",
@@ -97,8 +96,7 @@ class DiskState(StateMachine):
     # -- saving --------------------------------------------------------------------------------------------------------
     async def save(self, applied: int, resume_applying: Callable[[], Awaitable[None]]) -> Manifest:
         """Save the state into a new directory. Applying is paused at `applied` until `resume_applying` is called."""
-        index = await self._applied_index()
-        if index > applied:
+        if (index := await self._applied_index()) > applied:
             raise InvalidArgument(f"the state machine's applied_index() is {index}, but it was given only the "
                                   f"operations up to {applied}", advice="store op.index, not a count of your own")
         name = await to_the_end(self._directories.create)

@@ -62,8 +62,7 @@ class Membership:
 
     def _publish_addresses(self, config: Config) -> None:
         for peer in config.peers:
-            address = self._book.address(peer)
-            if address:
+            if address := self._book.address(peer):
                 self._set_address(peer.peer_id, address)
 
     def committed(self, config: Config) -> None:

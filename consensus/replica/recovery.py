@@ -216,8 +216,6 @@ def _check_instance(path: str, uuid: str, me: str, provider: KeyProvider | None,
                              advice="restore the file, or replace the replica")
         key = None if provider is None else provider.generate()
         write_instance(path, Instance(uuid, f"replica {me}", key), disk=disk)
-        return
-    found = read_instance(path)
-    if found.uuid != uuid:
+    elif (found := read_instance(path)).uuid != uuid:
         raise InvalidArgument(f"this directory belongs to {found.format_stamp or found.uuid}, not to replica {me}",
                               path=path, advice="give each replica its own directory")

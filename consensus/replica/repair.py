@@ -2,13 +2,14 @@
 
     what is corrupt         what is set aside           until it has caught up, the member votes (R17)
     the log                 the log                     by the last operation that the log had, if that is known
-    the snapshot            it, and an incomplete log   likewise; a state on disk may predate any log, so it is readmitted
+    the snapshot            it, and an incomplete log   likewise; a state on disk is readmitted, to get a snapshot
     the metadata            all three                   not at all: it has forgotten its votes, and is readmitted
     a record beside them    that file                   as usual
 
 E1  The vote floor is durable before any file is moved. It is recorded even if nothing is to be repaired, because an
     operator may shorten the log next.
 E2  The only voter of a group repairs nothing, because no leader could refill it.
+E3  No log is complete for a state on disk, which may have had contents before the first operation.
 """
 from __future__ import annotations
 

@@ -275,7 +275,7 @@ class RaftReplica(ReplicaCalls):
                               is_encrypted=self._key_provider is not None)
         found = await self._repaired(self._open_and_restore)
         try:
-            member = self._use(found)
+            member = self._assemble(found)
             self._transport.on_copy = self._install
             self._transport.on_failure = self._failures.failed
             await self._transport.start(self._received, self._connection)
@@ -299,7 +299,9 @@ class RaftReplica(ReplicaCalls):
             await self._restore(found)
         except BaseException:
             if not self._loop.is_closed():      # See start().
-                await self._abandon_open(opening)
+                await asyncio.wait([opening])       # An interrupted start may still be opening its files.
+                if opening.exception() is None:
+                    await in_thread(opening.result().log.close)
             raise
         return found
 
@@ -319,12 +321,6 @@ class RaftReplica(ReplicaCalls):
         """Raise ReplicaClosed if close() was called meanwhile. It waits for start() to release its resources."""
         if self._life is not Life.STARTING:
             raise ReplicaClosed("the replica was closed while it was starting")
-
-    async def _abandon_open(self, opening: asyncio.Future[Found]) -> None:
-        """Close the files that an interrupted start has opened or is still opening."""
-        await asyncio.wait([opening])
-        if opening.exception() is None:
-            await in_thread(opening.result().log.close)
 
     def _open(self) -> Found:
         self._removal.open()
@@ -366,11 +362,8 @@ class RaftReplica(ReplicaCalls):
         state_index = max(index, self._disk_state.resumed_index if self._disk_state else 0)
         await self._comparison.open(found.snapshot, state_index, found.recovered.last_index)
 
-    def _use(self, found: Found) -> Member:
-        self._snapshots.use(found.log, self._loop, found.snapshot, found.first_index, found.bytes_after_snapshot)
-        return self._assemble(found)
-
     def _assemble(self, found: Found) -> Member:
+        self._snapshots.use(found.log, self._loop, found.snapshot, found.first_index, found.bytes_after_snapshot)
         clock = self._clock = self._clock or LoopClock(self._loop)
         clock.observe(found.timestamp)
         recovered, on_disk = found.recovered, self._disk_state
@@ -640,11 +633,10 @@ class RaftReplica(ReplicaCalls):
         await self._comparison.end_of_doubt()       # The applier could not be paused before.
         snapshot = await self._capture()
         try:
-            snapshot = await self._comparison.before_snapshot(snapshot)
+            return await self._comparison.before_snapshot(snapshot)
         except BaseException:
             self._snapshots.discard(snapshot.manifest)
             raise
-        return snapshot
 
     async def _capture(self) -> StateSnapshot:
         """The state machine's current state, between two operations."""
@@ -757,7 +749,7 @@ class RaftReplica(ReplicaCalls):
             await self._restore(found)
             if self._life is not Life.COPYING:
                 return
-            member = self._use(found)
+            member = self._assemble(found)
         except BaseException as error:
             if self._life is Life.COPYING:
                 self._life = Life.RUNNING

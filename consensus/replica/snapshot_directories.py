@@ -52,8 +52,7 @@ class SnapshotDirectories:
     # -- saving --------------------------------------------------------------------------------------------------------
     def create(self) -> str:
         """Make an empty directory, and return its name."""
-        name = _new_name()
-        self._disk.make_dir(self.path_of(name))
+        self._disk.make_dir(self.path_of(name := _new_name()))
         return name
 
     def seal(self, name: str, machine_index: int) -> Manifest:

@@ -111,10 +111,8 @@ class SnapshotManager:
         """Return the newest snapshot, to send it. Raises DiskError or CorruptionError."""
         async with self._file_lock:
             file = await in_thread(read_bytes, self.path)
-            if self.manifest is None:
-                return Pin(file)
-            snapshot = await in_thread(decode, file, self.path)
-            if snapshot.manifest is None:
+            snapshot = None if self.manifest is None else await in_thread(decode, file, self.path)
+            if snapshot is None or snapshot.manifest is None:
                 return Pin(file)
             anchor = self._log.anchor(max(snapshot.last.index, self.first_index), "snapshot transfer")
             self._pins[snapshot.manifest.name] += 1

@@ -62,9 +62,7 @@ def write_snapshot(path: str, snapshot: StateSnapshot, disk: Disk) -> None:
 
 def read_snapshot(path: str) -> StateSnapshot | None:
     """Return the stored snapshot, or None if there is none. Raises CorruptionError or DiskError."""
-    if not exists(path):
-        return None
-    return decode(read_bytes(path), path)
+    return decode(read_bytes(path), path) if exists(path) else None
 
 
 def read_bytes(path: str) -> bytes:
