@@ -119,7 +119,8 @@ class _View(LogReading):
         place: dict[str, Any] = {"path": self.path, "segment": sequence, "advice": "refresh()"}
         if kept and min(kept) > sequence:
             return Collected(f"segment {sequence} was removed by log GC after this read-only view was taken", **place)
-        return NotYetWritten(f"segment {sequence} was truncated after this read-only view was taken", **place)
+        return NotYetWritten(f"segment {sequence} was truncated or rewritten after this read-only view was taken",
+                             **place)
 
 
 def _take(directory: str, tablet_id: bytes | None) -> _View:

@@ -39,7 +39,7 @@ class LogService(Service):
     @staticmethod
     def observe(log):
         while True:
-            with contextlib.suppress(Collected):
+            with contextlib.suppress(Collected, NotYetWritten):     # Recovery rewrites an encrypted segment too.
                 first, last = log.first_index, log.last.index
                 payloads = list(log.payloads(first))
                 return lambda state: len(state) == last and list(map(payload_of, state[first - 1:])) == payloads
