@@ -103,8 +103,23 @@ class InMemory(consensus.StateMachine):
         return self.values
 
 
+class InSteps(InMemory):
+    """Each callback awaits halfway, where no other one may run."""
+
+    async def apply(self, op):
+        self.values += [b"halfway."] * 2
+        await asyncio.sleep(0.003)
+        del self.values[-2:]
+        return super().apply(op)
+
+    async def snapshot(self):
+        await asyncio.sleep(0.05)
+        return super().snapshot()
+
+
 MACHINES = {kind.__name__: type(kind.__name__, (Faulty, kind), {})
-            for kind in (OnSqliteInThread, InMemory, OnSqlite, OnTablet)}
+            for kind in (OnSqliteInThread, InMemory, OnSqlite, OnTablet, InSteps)}
+IN_MEMORY = "InMemory", "InSteps"
 
 
 def tls_in(directory):
@@ -328,6 +343,19 @@ def slow_disks(members, rng):
         member.disk.set_sync_time(SYNC_S)
 
 
+def fill_disks(members, rng):
+    """A state machine on a full disk would stop its member."""
+    chosen = rng.sample(members, rng.randint(1, 3)) if members[0].kind in IN_MEMORY else []
+    for member in chosen:
+        member.process.call(catch_up)
+    for member in chosen:
+        note(f"the disk of {member.host} is full")
+        member.disk.free_bytes = 0
+    time.sleep(rng.uniform(1, 8))
+    for member in chosen:
+        member.disk.clear_shortage()
+
+
 def rest(members, rng):
     """No later operation helps a call along. After one proposal, each member must respond at once."""
     clients = Clients.current
@@ -401,7 +429,7 @@ def succeed_alone(members, rng):
         member.process.call(set_fault, "no check")
         wait_until(lambda: member.process.call(has_applied, REJECTED), deadline_s=120)
         member.process.kill()
-        member.start("no check" if member.kind == "InMemory" else "cause removed")
+        member.start("no check" if member.kind in IN_MEMORY else "cause removed")
         third.start()
         wait_until(lambda: member.process.call(has_diverged), f"{member.host} to notice that it differs", 120)
         member.crash(rng)
@@ -500,7 +528,7 @@ class Clients:
 def inject_faults(members, rng):
     weights = {crash_at_work: 5, crash_all: 2, lose_state: 1, partition: 2, pause: 1, lose_responses: 1, fail_alone: 2,
                run_old_code: 2, hang: 1, remove_and_return: 1, roll_back_all: 1, succeed_alone: 2,
-               isolate_leader: 4, move_leadership: 2, slow_disks: 2, rest: 3}
+               isolate_leader: 4, move_leadership: 2, slow_disks: 2, rest: 3, fill_disks: 3}
     for fault in rng.choices(list(weights), list(weights.values()), k=FAULT_COUNT):
         time.sleep(rng.uniform(0, 3))
         fault(members, rng)
@@ -527,4 +555,4 @@ def test_requests_are_applied_once_and_linearizably(tmp_path: Path, seed):
     states = [member.process.call(final_payloads) for member in members]
     assert states[0] == states[1] == states[2] and len(states[0]) > 50
     clients.check(states[0])
-    assert kind != "InMemory" or not clients.without_result
+    assert kind not in IN_MEMORY or not clients.without_result

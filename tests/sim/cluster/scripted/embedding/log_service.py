@@ -1,6 +1,7 @@
 """A service with a log. A state is the tuple of all its entries' seeds, also of those that log GC has removed."""
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import itertools
@@ -32,7 +33,7 @@ class LogService(Service):
     open_copy = staticmethod(Log.open)
 
     def open(self, **options):
-        self._reader = None
+        self._reader, self._awaits = None, self.rng.random() < 0.4
         return Log.open(self.site.live, create=True, auto_gc=self.rng.random() < 0.3, when_full="wait",
                         zero_ahead=self.rng.random() < 0.5, **options)
 
@@ -115,7 +116,7 @@ class LogService(Service):
                 self.log.truncate_after(kept)
             if self._reader and self._reader[1] > kept + 1:
                 with pytest.raises(NotYetWritten):
-                    next(self._reader[0])
+                    self._take(self._reader[0], 1)
                 self._reader = None
 
     def read(self):
@@ -132,13 +133,23 @@ class LogService(Service):
             with pytest.raises(Collected):
                 log.get(log.first_index - 1)
 
+    def _take(self, reader, count):
+        async def take():
+            return [entry for _ in range(count) if (entry := await anext(reader, None)) is not None]
+
+        return self._loop.run_until_complete(take()) if self._awaits else list(itertools.islice(reader, count))
+
+    @functools.cached_property
+    def _loop(self):
+        return asyncio.new_event_loop()
+
     def read_on(self):
         """One iterator lasts through other actions."""
         reader, first = self._reader or (None, self.any_index())
         self._reader = None
         try:
             reader, count = reader or self.log.tail(first, timeout=0), self.rng.randint(1, 9)
-            self._expect(entries := list(itertools.islice(reader, count)), first, count)
+            self._expect(entries := self._take(reader, count), first, count)
             if len(entries) == count:
                 self._reader = reader, first + count
         except Collected:
@@ -152,7 +163,7 @@ class LogService(Service):
                 self.log.consumer(name, from_index=start).close()
             return
         with self.log.consumer(name, from_index=start, timeout=0) as consumer:
-            self._expect(entries := list(itertools.islice(consumer, count)), first, count)
+            self._expect(entries := self._take(consumer, count), first, count)
             if entries and self.rng.random() < 0.8:
                 entry = self.rng.choice([entries[-1], self.rng.choice(entries)])
                 with self._moving(name, entry.index + 1):

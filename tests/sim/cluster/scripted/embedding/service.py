@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import abc
 import contextlib
+import errno
 import logging
 import random
 import sys
@@ -12,7 +13,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from kudu_storage import Log, RetentionPolicy
-from kudu_storage.errors import Collected, CorruptionError, KuduStorageError, NoSpace
+from kudu_storage.errors import Collected, CorruptionError, DiskError, KuduStorageError, NoSpace
 from kudu_storage.wal.manifest import read_log_manifest
 from sim.cluster.scripted.embedding.model import Model, Site
 from sim.cluster.world import note
@@ -101,8 +102,9 @@ class Service(abc.ABC):
                 note(f"{name} in state {model.acknowledged}")
                 try:
                     getattr(self, name)()
-                except NoSpace:
-                    if not self.site.has_had_disk_fault(fault_count) or rng.random() < 0.3:
+                except (NoSpace, DiskError) as error:
+                    is_full = isinstance(error, NoSpace) or error.errno == errno.ENOSPC
+                    if not (is_full and self.site.has_had_disk_fault(fault_count)) or rng.random() < 0.1:
                         raise
                     self.settle()
                 self.check()

@@ -3,13 +3,15 @@ from __future__ import annotations
 
 import contextlib
 import operator
+import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import ClassVar, NamedTuple
 
 import pyarrow
 import pytest
 
 from kudu_storage import Tablet, changes, schema_of
-from kudu_storage.errors import ConditionFailed, NotFound, RowExists, RowNotFound
+from kudu_storage.errors import ConditionFailed, NotFound, RowExists, RowNotFound, TransactionAborted
 from sim.cluster.scripted.embedding.service import Service
 
 SCHEMA = {"id": "int64 key", "count": "int64", "text": "string"}
@@ -37,7 +39,7 @@ class TabletService(Service):
     EMPTY = Table({}, {})
     WEIGHTS: ClassVar = {**Service.WEIGHTS, "write_row": 10, "write_batch": 10, "write_frame": 3, "write_where": 2,
                          "fail_to_write": 3, "transact": 6, "alter": 2, "flush": 8, "compact": 4, "scan": 8,
-                         "scan_on": 4, "look_up": 4, "follow_changes": 2}
+                         "scan_on": 4, "look_up": 4, "follow_changes": 2, "maintain_beside_calls": 3}
 
     def open(self, **options):
         self._scan = None
@@ -134,14 +136,15 @@ class TabletService(Service):
             assert count == len(keys)
 
     def fail_to_write(self):
-        """The valid write of an atomic batch is not applied either."""
+        """The valid write of an atomic batch or a transaction is not applied either, even if the error is caught."""
         row, rows = {"id": self.rng.randrange(KEY_COUNT), "count": -1}, self.model.content.rows
         error = self.rng.choice([RowExists, ConditionFailed]) if row["id"] in rows else RowNotFound
-        with pytest.raises(error), contextlib.ExitStack() as stack:
+        with pytest.raises((error, TransactionAborted)), contextlib.ExitStack() as stack:
             target = self.store
             if self.rng.random() < 0.5:
                 target = stack.enter_context(self.rng.choice([target.atomic_batch, target.transaction])())
                 target.upsert({"id": KEY_COUNT})
+                stack.enter_context(contextlib.suppress(*self.rng.choice([[], [error]])))
             if error is RowExists:
                 target.insert(row)
             else:
@@ -197,6 +200,15 @@ class TabletService(Service):
                                     steps.delete_ancient_undos, steps.forget_rowset])
             with contextlib.suppress(NotFound):     # The background's compaction has replaced it.
                 step(self.rng.choice(rowsets)["id"])
+
+    def maintain_beside_calls(self):
+        with ThreadPoolExecutor(3) as pool:
+            steps = list(map(pool.submit, self.rng.choices([self.flush, self.store.compact, self.log.gc], k=3)))
+            while not all(step.done() for step in steps):
+                self.rng.choice([self.write_row, self.write_batch, self.scan])()
+                time.sleep(0.003)
+        for step in steps:
+            step.result()
 
     # -- reads ---------------------------------------------------------------------------------------------------------
     def _limit(self):
