@@ -4,17 +4,21 @@ from __future__ import annotations
 import functools
 import os
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.embedded.backends.options import TabletSettings
 from kudu_storage.query.source import ReadPoint, Source, Target
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.table.trial import TrialTarget
+from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
 if TYPE_CHECKING:
     from kudu_storage.embedded.ports import PublicTablet
+    from kudu_storage.embedded.shared.guest_writes import GuestLeader
     from kudu_storage.query.ddl import DdlResult, Listing, Statement
+    from kudu_storage.schema.row_codec import RowOp
     from kudu_storage.tablet.scans.scanner import Scanner
 
 _THREADS_MAX: Final = 8
@@ -80,8 +84,14 @@ class TabletCatalog:
 
     def open_for_writing(self, name: str) -> Target:
         tablet = self._tablet
-        return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"),
-                      lambda op: TrialTarget(op, tablet._backend.writer().new_batch().cell_bytes_max))
+        return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"), self._trial_target)
+
+    def _trial_target(self, op: RowOp) -> TrialTarget:
+        """A guest of a shared tablet goes by its own options, which should be the owner's too."""
+        writer = self._tablet._backend.writer()
+        limits = writer.rows.limits if isinstance(writer, SoleLeader) else \
+            TabletSettings.of(cast("GuestLeader", writer).rows.link.arguments).limits
+        return TrialTarget(op, limits.cell_bytes, key_bytes_max=limits.key_bytes)
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
         from kudu_storage.embedded.sql_ddl import run_ddl

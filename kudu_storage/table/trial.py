@@ -1,18 +1,21 @@
 """A dry run of a write: which rows of an Arrow stream a table would take, found without writing to it."""
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.limits import MIB
-from kudu_storage.errors import InvalidArgument
+from kudu_storage._native.rows.router import Router
+from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX, MIB
+from kudu_storage.errors import InvalidArgument, RowError, RowInvalid
 from kudu_storage.schema.builder import without_column_ids
-from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
+from kudu_storage.schema.keys import encode_key
+from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp, decode_row_operations
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.outcomes import WriteReport, error_of_row
 
 _BATCH_BYTES: Final = MIB
 
@@ -29,6 +32,7 @@ class TrialTarget:
     op: RowOp | None = None
     cell_bytes_max: int = CELL_BYTES_DEFAULT_MAX
     check: Callable[[RowBatch, int], WriteReport] = lambda batch, error_limit: WriteReport(batch.count)
+    key_bytes_max: int = ENCODED_KEY_BYTES_MAX
 
 
 def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
@@ -39,13 +43,51 @@ def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
     """
     empty = RowBatch(without_column_ids(table), cell_bytes_max=destination.cell_bytes_max)
     stream, total, more = ArrowRows(data, empty, int(op)), WriteReport(0), True
+    wide_bytes = _least_bytes_with_long_key(table, op, destination.key_bytes_max)
+    step_bytes = _BATCH_BYTES if wide_bytes is None else wide_bytes // 2 + 1
     while more:
-        batch, misfit = empty.empty_copy(), None
+        batch, misfit, wide = empty.empty_copy(), None, array("q")
         try:
-            more = stream.fill(batch, _BATCH_BYTES)
+            # A step is so short that a row with a long key ends it. No other row needs to be decoded.
+            while more and (before_bytes := batch.size_bytes) < _BATCH_BYTES:
+                more = stream.fill(batch, before_bytes + step_bytes)
+                if wide_bytes is not None and batch.size_bytes - before_bytes >= wide_bytes:
+                    wide.append(batch.count - 1)
         except InvalidArgument as error:
             misfit = error
         part = destination.check(batch, error_limit - len(total.errors))
-        yield (total := WriteReport(total.rows + part.rows, total.refused + part.refused, total.errors + part.errors))
+        long = tuple(_long_keys(batch, wide, destination)) if wide else ()
+        yield (total := WriteReport(total.rows + part.rows - len(long), total.refused + part.refused + len(long),
+                                    (total.errors + part.errors + long)[:error_limit]))
         if misfit is not None:
             raise misfit
+
+
+def _least_bytes_with_long_key(table: Schema, op: RowOp, key_bytes_max: int) -> int | None:
+    """Return a lower bound for the size of a row in a batch whose key is too long, or None if there is no such row."""
+    columns = table.key_columns
+    fixed_bytes = sum(column.type.width_bytes for column in columns if not column.type.is_binary)
+    if not op.is_insert or (fixed_bytes <= key_bytes_max and not any(column.type.is_binary for column in columns)):
+        return None
+    # Except in the last column, the encoding doubles each zero byte.
+    return max(1, (key_bytes_max - fixed_bytes) // (2 if any(column.type.is_binary for column in columns[:-1]) else 1))
+
+
+def _long_keys(batch: RowBatch, positions: array[int], destination: TrialTarget) -> Iterator[RowError]:
+    """Yield an error for each of these rows that is rejected only because its key is too long."""
+    schema = batch.client_schema
+    given_count = sum(not column.auto_incrementing for column in schema.key_columns)
+    takes_all = Router(given_count, (), [(b"", b"", (), (0,))])
+
+    def encoded(chosen: array[int]) -> tuple[bytes, bytes]:
+        (part,), _ = takes_all.split(batch, memoryview(chosen))
+        return bytes(part.rows_data), bytes(part.indirect_data)
+
+    operations = decode_row_operations(*encoded(positions), schema, schema, auto_incrementing_counter=0)
+    for position, operation in zip(positions, operations, strict=True):
+        key = operation.key_cells(schema)
+        size_bytes = len(encode_key(schema, key, bytes_max=None))
+        if size_bytes > destination.key_bytes_max and \
+                not destination.check(batch.restored(1, *encoded(array("q", [position]))), 0).refused:
+            yield error_of_row(schema, RowInvalid.code, operation.op.name.lower(), key[:given_count],
+                               f"the encoded key has {size_bytes} bytes, but the limit is {destination.key_bytes_max}")

@@ -194,3 +194,12 @@ async def test_cancelling_or_closing_stops_a_write(client: kudu.Client, statemen
         with pytest.raises(duckdb.Error if closes else asyncio.CancelledError) as caught:
             await task
     assert f"{client.table('t').count()} rows are written" in "".join(traceback.format_exception_only(caught.value))
+
+
+@pytest.mark.parametrize("key", ["primary key", "non unique primary key"])
+def test_a_long_key_fails_the_check_and_counts_once_outside_of_all_ranges(client: kudu.Client, key: str) -> None:
+    client.sql(f"create table u (k string, {key} (k)) partition by range (k) (partition values < 'y')", writable=True)
+    with pytest.raises(RowErrors, match="no row is written") as caught:
+        client.sql("insert into u values ('a'), (repeat('x', 16385)), (repeat('z', 16385))", writable=True,
+                   check_first=True)
+    assert (caught.value.count, client.table("u").count()) == (2, 0)

@@ -97,3 +97,28 @@ def test_a_guess_about_a_csv_file_is_logged_or_fails_a_check(tablet, tmp_path, c
     tablet.sql(f"{write} read_csv(?)", params=[str(path)], writable=True)
     assert guess in caplog.text
     tablet.sql(f"{write} read_csv($file, {option})", params={"file": str(path)}, writable=True, check_first=True)
+
+
+@pytest.mark.parametrize("options", [{}, *CHECKS])
+@pytest.mark.parametrize(("character", "count_max"), [("'x'", 16378), ("chr(0)", 8189)])
+def test_long_keys_are_predicted_exactly(tablet, options, character, count_max):
+    with pytest.raises(RowErrors, match="encoded key") as caught:
+        tablet.sql(f"upsert into t select repeat({character}, if(range % 100 = 0, {count_max} + range // 500, 1)), "
+                   "date '1970-01-01' + range::int, 1, repeat('n', if(range = 7, 30000, 1)) from range(700)",
+                   writable=True, **options)
+    assert [error.key["day"] for error in caught.value.errors] == [500, 600]
+    assert (caught.value.count, tablet.count()) == (2, 100 if options else 798)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_only_new_keys_are_checked_against_the_tablets_own_limit(tmp_path, shared):
+    def write(statement):
+        return tablet.sql(statement, writable=True, check_first=True).fetchall()
+
+    with Tablet.create(tmp_path / "t", schema_of({"k": "string key"}), table_name="t", max_key_size=20000,
+                       shared=shared) as tablet:
+        assert write("insert into t values (repeat('x', 20000))") == [(1,)]
+        with pytest.raises(RowErrors, match="no row is written"):
+            write("insert into t values ('a'), (repeat('x', 20001))")
+    with Tablet.open(tmp_path / "t", shared=shared) as tablet:
+        assert write("delete from t") == [(1,)]
