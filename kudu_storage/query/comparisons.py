@@ -28,6 +28,10 @@ class Comparison(NamedTuple):
 
     column: ColumnSchema
     operands: list[tuple[str, Node]]
+    scope: _Scope
+
+    def column_of(self, operand: Node) -> ColumnSchema | None:
+        return _column_of(operand, self.scope)
 
 
 def comparisons_in(tree: Node, find_schema: SchemaFinder) -> Iterator[Comparison]:
@@ -44,10 +48,14 @@ def comparisons_in(tree: Node, find_schema: SchemaFinder) -> Iterator[Comparison
         elif isinstance(node, dict):
             scope = _scope_within(node, scope, find)
             for subject, operands in _compared(node):
-                if (column := scope.get(tuple(map(fold, subject.get("column_names", ()))))) is not None:
-                    yield Comparison(column, operands)
+                if (column := _column_of(subject, scope)) is not None:
+                    yield Comparison(column, operands, scope)
             outside = ("left", "right") if node.get("type") == "JOIN" else ("from_table", "cte_map", "modifiers")
             pending += [(child, {} if field in outside else scope) for field, child in node.items()]
+
+
+def _column_of(node: Node, scope: _Scope) -> ColumnSchema | None:
+    return scope.get(tuple(map(fold, node.get("column_names", ()))))
 
 
 def _compared(node: Node) -> Iterator[tuple[Node, list[tuple[str, Node]]]]:

@@ -19,6 +19,7 @@ from kudu_storage.schema.plain_values import LOSES_DIGITS
 
 _FRACTION: Final = re.compile(r"(?=.*[.e])\s*[+-]?(\d[\d_]*(\.[\d_]*)?|\.\d[\d_]*)(e[+-]?\d{1,9})?\s*",
                               re.ASCII | re.IGNORECASE | re.DOTALL)
+_INTEGER_TYPE: Final = re.compile(r"u?(tiny|small|big|huge)?int(eger|\d*)")
 _AS_DUCKDB: Final = Context(prec=80, rounding=ROUND_HALF_UP, traps=[])      # A number that is too large gives NaN.
 _MAY_ROUND_UP, _MAY_ROUND_DOWN = ("<", ">="), ("<=", ">")
 
@@ -58,12 +59,23 @@ def _is_null(node: Node, parameters: Parameters) -> bool:
     return bool(node.get("literal", {}).get("kind") == "NULL_LITERAL")
 
 
+def _is_integer(node: Node, comparison: Comparison, parameters: Parameters) -> bool:
+    """Whether an operand is known to be NULL or of an integer type."""
+    if node["class"] == "CAST":
+        return bool(_INTEGER_TYPE.fullmatch(fold(node.get("type_expr", {}).get("type_name", ""))))
+    if node.get("function_name") in ("+", "-", "*", "//", "%"):
+        return all(_is_integer(one["expression"], comparison, parameters) for one in node["arguments"])
+    if (column := comparison.column_of(node)) is not None:
+        return PYTHON_TYPES[column.type.name] is int
+    return _is_null(node, parameters) or type(constant_of(node, parameters)) is int
+
+
 def _refuse_rounded_text(comparison: Comparison, parameters: Parameters) -> None:
     column = comparison.column
     constants = [(operator, constant_of(operand, parameters)) for operator, operand in comparison.operands
-                 if not _is_null(operand, parameters)]
+                 if not _is_integer(operand, comparison, parameters)]
     # Any other operand may give the comparison a wider type than the column's.
-    if PYTHON_TYPES[column.type.name] in (int, Decimal) and all(type(value) in (str, int) for _, value in constants):
+    if PYTHON_TYPES[column.type.name] in (int, Decimal) and all(type(value) is str for _, value in constants):
         for operator, text in constants:
             if isinstance(text, str) and _FRACTION.fullmatch(text):
                 exact = Decimal(text)

@@ -345,3 +345,16 @@ def test_an_object_is_refused_where_other_rows_warn(new_table, kind, value):
     record = make_dataclass("Record", [("k", int), ("v", type(value))])(1, value)
     with pytest.raises(InvalidArgument, match="column 'v'"):
         table.new_session().apply(table.new_upsert(record))
+
+
+@pytest.mark.slow
+def test_sql_refuses_rounded_text_beside_an_integer_expression(new_table):
+    pytest.importorskip("duckdb")
+    table = new_table({"k": "int8 key", "n": "int8"})
+    table.insert((8, 9))
+    for condition in ("IN ('7.6', NULL::INT)", "BETWEEN '8.4' AND n", "BETWEEN '8.4' AND -1 + 2 * 5"):
+        with pytest.raises(InvalidArgument, match="rounds it to 8"):
+            sql(table, f"DELETE FROM {{}} WHERE k {condition}")
+    for wider in ("n / 2", "n * 1.5", "n::DOUBLE"):
+        sql(table, f"DELETE FROM {{}} WHERE k IN ('7.6', {wider})")
+    assert table.count() == 1
