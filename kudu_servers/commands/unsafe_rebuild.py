@@ -29,6 +29,7 @@ class _Gathered(NamedTuple):
     outcomes: dict[str, str]
     replicas: list[Reported]
     absent: list[str]
+    unreadable: dict[str, str]      # a server's address for each tablet of which a superblock cannot be read
 
 
 @click.command("unsafe_rebuild", cls=OnlineCommand)
@@ -66,18 +67,18 @@ def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_
     names, unwanted, merged = ({part.strip() for part in text.split(",") if part.strip()}
                                for text in (tables, leave_out, merge_tables))
     (offline_catalog.check_own_catalog if names else offline_catalog.check_no_catalog)(roots)
-    outcomes, reported, absent = connection.run(servers,
-                                                lambda cluster: _gather(cluster, servers, connection.timeout_s))
+    outcomes, reported, absent, unreadable = connection.run(
+        servers, lambda cluster: _gather(cluster, servers, connection.timeout_s))
     if _OK not in outcomes.values():
         raise statuses.cluster_error(statuses.SERVICE_UNAVAILABLE, "unable to gather any tablet server metadata: "
                                      + "; ".join(f"{server}: {outcome}" for server, outcome in outcomes.items()))
     rebuilt = rebuild(reported, lambda: uuid4().hex.encode(), names=names, num_replicas=default_num_replicas,
                       default_version=default_schema_version, absent_count=len(absent), unwanted=unwanted,
-                      merged=merged)
+                      merged=merged, unreadable=unreadable)
     if unknown := (names | merged) - {name for name, _, _ in rebuilt.problems}:
         raise statuses.cluster_error(statuses.NOT_FOUND,
                                      f"no tablet server has a replica of table {', '.join(sorted(unknown))}")
-    considered = {tablet_id for _, tablet_id, _ in rebuilt.problems}
+    considered = {tablet_id for _, tablet_id, _ in rebuilt.problems} | unreadable.keys()
     if unknown := unwanted - considered - {one.status.table_id for one in reported
                                            if one.status.tablet_id in considered}:
         raise statuses.cluster_error(statuses.NOT_FOUND, "no tablet server has a table or a tablet with the ID "
@@ -99,7 +100,7 @@ async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float
 
     from kudu_servers.master.rules.rebuilding import Reported
     from kudu_storage.admin.health import members_of
-    from kudu_storage.admin.remote_replicas import RemoteReplicas
+    from kudu_storage.admin.remote_replicas import RemoteReplicas, lacks_metadata
     from kudu_storage.admin.single_server import is_unauthorized
     from kudu_storage.client.cluster.addresses import Address
     from kudu_storage.errors import ClusterError, KuduNotAuthorized
@@ -108,18 +109,21 @@ async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float
     listed: list[tuple[str, pb.ListTabletsResponsePB.StatusAndSchemaPB, Collection[str]]] = []
     tablets_on: dict[str, set[str]] = {}        # by UUID, with tombstones and with replicas that have no schema
     peers: dict[str, str] = {}                  # the addresses in the leaders' configurations, by UUID
+    unreadable: dict[str, str] = {}
 
     async def ask(server: Address) -> None:
         replicas = RemoteReplicas(cluster.servers, server, timeout_s)
         try:
             entries, uuid = await replicas.with_schemas(), await replicas.uuid()
             states = (await replicas.server.consensus(uuid)).tablets
-            tablets_on[uuid] = {status.tablet_id for status in await replicas.server.replicas()}
+            hosted = await replicas.server.replicas()
         except ClusterError as error:
             if is_unauthorized(error) or isinstance(error, KuduNotAuthorized):
                 raise
             outcomes[str(server)] = status_text(error)
             return
+        tablets_on[uuid] = {status.tablet_id for status in hosted}
+        unreadable.update((status.tablet_id, str(server)) for status in hosted if lacks_metadata(status))
         voters = {state.tablet_id.decode(): members_of(state.cstate).voters for state in states}
         listed.extend((str(server), entry, voters.get(entry.tablet_status.tablet_id, ())) for entry in entries)
         peers.update((peer.permanent_uuid.decode(), str(Address(peer.last_known_addr.host, peer.last_known_addr.port)))
@@ -134,7 +138,7 @@ async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float
         for server, entry, voters in listed]
     absent = {server for server, outcome in outcomes.items() if outcome != _OK} | \
         {address for uuid, address in peers.items() if uuid not in tablets_on}
-    return _Gathered(outcomes, sorted(reported, key=lambda one: one.server), sorted(absent))
+    return _Gathered(outcomes, sorted(reported, key=lambda one: one.server), sorted(absent), unreadable)
 
 
 def _check(rebuilt: Rebuilt, names: set[str], absent: Sequence[str], *, allows_shortfalls: bool) -> None:

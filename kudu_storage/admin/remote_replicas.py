@@ -55,6 +55,11 @@ def data_state_of(status: pb.TabletStatusPB) -> str:
     return enum_name("kudu.tablet.TabletDataState", status.tablet_data_state)
 
 
+def lacks_metadata(status: pb.TabletStatusPB) -> bool:
+    """Whether the server could not read the replica's superblock, so that its table and partition are unknown."""
+    return not status.table_name and state_of(status) == "FAILED"
+
+
 class RemoteReplicas:
     """The replicas of one server. All methods raise ClusterError. `timeout_s` applies to each RPC."""
 

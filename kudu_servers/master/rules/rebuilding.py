@@ -82,13 +82,15 @@ class Rebuilt:
 
 def rebuild(reported: Iterable[Reported], new_id: Callable[[], bytes], *, names: Collection[str] = (),
             num_replicas: int | None = None, default_version: int = 0, absent_count: int = 0,
-            unwanted: Collection[str] = (), merged: Collection[str] = ()) -> Rebuilt:
+            unwanted: Collection[str] = (), merged: Collection[str] = (),
+            unreadable: Mapping[str, str] | None = None) -> Rebuilt:
     """Reconstruct the tables with these names, or all. Without `num_replicas`, the Raft configurations decide.
 
     Args:
         absent_count: The number of tablet servers that are known to exist and have not listed their replicas.
         unwanted: The IDs of tables and tablets to leave out.
         merged: The names of the tables whose tablets have several table IDs (B5).
+        unreadable: By tablet ID, a server that cannot read its superblock. Such a tablet may belong to any table.
     """
     replicas = sorted((one for one in reported if one.status.tablet_data_state not in _WITHOUT_DATA),
                       key=lambda one: one.entry.schema_version)
@@ -96,7 +98,11 @@ def rebuild(reported: Iterable[Reported], new_id: Callable[[], bytes], *, names:
     by_name: dict[str, list[Reported]] = defaultdict(list)
     for one in replicas:
         by_name[newest_names.get(one.status.table_id, one.status.table_name)].append(one)
-    rebuilt = Rebuilt()
+    accounted = {*unwanted, *(one.status.tablet_id for one in replicas)}
+    rebuilt = Rebuilt(shortfalls=[
+        f"Tablet {tablet_id} is missing until {server} can read its metadata; that server's log says why it cannot. "
+        "Scans of its table may leave out its rows without an error."
+        for tablet_id, server in sorted((unreadable or {}).items()) if tablet_id not in accounted])
     for name, found in by_name.items():
         if names and name not in names:
             continue

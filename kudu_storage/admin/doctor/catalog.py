@@ -11,6 +11,7 @@ from typing import Final
 from kudu_storage.admin.advice import Step, listed
 from kudu_storage.admin.doctor.findings import Evidence, Finding, tables_named
 from kudu_storage.admin.health import SurveyedServer, SurveyedTable, members_of
+from kudu_storage.admin.remote_replicas import lacks_metadata
 from kudu_storage.common.majority import is_majority
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import KuduStorageError
@@ -25,6 +26,9 @@ _RIGHT_DIRECTORIES: Final = Step(
 _REBUILD: Final = Step(
     "If those directories are lost for good, stop the masters, and run `kudu-storage master unsafe_rebuild "
     "--fs_wal_dir=DIR TSERVER...` with all tablet servers. Tables then lose their owners, comments and settings.")
+_DELETE: Final = Step(
+    "If those tablets were dropped or belong to another cluster, delete each replica with `kudu-storage "
+    "remote_replica delete TSERVER TABLET REASON`. Their rows are lost.")
 
 
 def missing_tablet_count(table: SurveyedTable) -> int:
@@ -71,7 +75,13 @@ def _unknown_tablets(evidence: Evidence) -> Iterator[Finding]:
     """A minority of a tablet's replicas is what a server keeps that was down until the masters forgot a drop."""
     holders: dict[str, list[SurveyedServer]] = defaultdict(list)
     for server in evidence.report.survey.tablet_servers.values():
-        for tablet_id in evidence.unknown_tablets.intersection(server.replicas):
+        unknown = evidence.unknown_tablets.intersection(server.replicas)
+        if unreadable := {tablet_id for tablet_id in unknown if lacks_metadata(server.replicas[tablet_id])}:
+            yield Finding(f"{evidence.named(server.uuid)} cannot read the metadata of "
+                          f"{counted(len(unreadable), 'tablet')} that the masters' catalog does not have: "
+                          f"{listed(unreadable)}. If the catalog was rebuilt, a table may lack their rows.", [
+                Step("The server's log names the files. Make them readable, and restart it."), _DELETE])
+        for tablet_id in unknown - unreadable:
             holders[tablet_id].append(server)
     if not holders:
         return
@@ -83,8 +93,6 @@ def _unknown_tablets(evidence: Evidence) -> Iterator[Finding]:
     tables = tables_named({servers[0].replicas[tablet_id].table_name for tablet_id, servers in holders.items()})
     what = (f"{counted(len(holders), 'tablet')} of {tables}: {listed(holders)}. Their replicas are on "
             f"{listed(server.address for servers in holders.values() for server in servers)}")
-    delete = Step("If those tablets were dropped or belong to another cluster, delete each replica with `kudu-storage "
-                  "remote_replica delete TSERVER TABLET REASON`. Their rows are lost.")
     yield Finding(f"The masters' catalog is lost or out of date, so clients cannot find {what}.",
-                  [_RIGHT_DIRECTORIES, _REBUILD, delete]) if is_lost else \
-        Finding(f"The masters' catalog does not have {what}.", [delete], is_warning=True)
+                  [_RIGHT_DIRECTORIES, _REBUILD, _DELETE]) if is_lost else \
+        Finding(f"The masters' catalog does not have {what}.", [_DELETE], is_warning=True)

@@ -16,7 +16,7 @@ from kudu_storage.admin.doctor.privileges import ACCESS_FLAGS, POLICY_FLAG
 from kudu_storage.admin.doctor.probes import RETRY_S, probe_tablets
 from kudu_storage.admin.doctor.settling import settled_survey
 from kudu_storage.admin.health import SurveyedServer
-from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of
+from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of, lacks_metadata
 from kudu_storage.admin.single_server import CATALOG, PRIVILEGES, lacks_service
 from kudu_storage.admin.survey import BRIEF_START_WAIT_S
 from kudu_storage.client.cluster.addresses import parse_addresses
@@ -232,7 +232,8 @@ class _Examination:
         async def compare() -> bool:
             await self._find_unknown(sorted({
                 status.tablet_id for server in self._tservers for status in server.replicas.values()
-                if status.tablet_id not in listed and data_state_of(status) == "TABLET_DATA_READY"}))
+                if status.tablet_id not in listed
+                and (data_state_of(status) == "TABLET_DATA_READY" or lacks_metadata(status))}))
             for table in evidence.report.survey.tables:
                 if versions.get(table.id) and not table.is_soft_deleted:
                     request = pb.IsAlterTableDoneRequestPB(table={"table_id": table.id.encode()})

@@ -245,3 +245,32 @@ def test_a_column_that_was_dropped_between_two_rebuilds_does_not_show_in_a_new_o
         backup_table(reader.table("t"), tmp_path)
         for table in (reader.table("t"), restore_table(reader, tmp_path, new_table_name="restored")):
             assert table.scan().to_dicts() == [{"id": 1, "new": None}]
+
+
+def corrupt_a_superblock(cluster, server):
+    """Return its path and its former contents."""
+    cluster.kill(server)
+    path = min((server.folder / "tablet-meta").iterdir())
+    intact = path.read_bytes()
+    path.write_bytes(intact[:40] + bytes(20) + intact[60:])
+    cluster.restart(server)
+    return path, intact
+
+
+@pytest.mark.parametrize("is_repaired", [True, False])
+def test_a_tablet_without_a_readable_superblock_is_not_left_out_silently(cluster, client, is_repaired):
+    write_keys(create_ranged(client, "t", THIRDS, replicas=1), range(30))
+    path, intact = corrupt_a_superblock(cluster, server := cluster.tservers[0])
+    rebuild = lose_catalog(cluster)
+    assert f"Tablet {path.name} is missing" in refusal(*rebuild)
+    succeeds(*rebuild, "--allow_missing_tablets" if is_repaired else f"--leave_out={path.name}")
+    cluster.restart(*cluster.servers)
+    done = run_ours("cluster", "doctor", cluster.master_addresses)
+    assert done.returncode == 1 and path.name in done.stdout
+    if is_repaired:
+        path.write_bytes(intact)
+        cluster.restart(server)
+        wait_until(lambda: scanned(cluster) == list(range(30)), "the tablet's adoption")
+    else:
+        succeeds("remote_replica", "delete", server.address, path.name, "lost")
+    succeeds("cluster", "doctor", cluster.master_addresses)
