@@ -19,6 +19,7 @@ from kudu_storage.admin.health import SurveyedServer
 from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of, lacks_metadata
 from kudu_storage.admin.single_server import CATALOG, PRIVILEGES, lacks_service
 from kudu_storage.admin.survey import BRIEF_START_WAIT_S
+from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
@@ -255,3 +256,5 @@ class _Examination:
             response = await self._cluster.masters.call("GetTabletLocations", request, Deadline(self._timeout_s))
             self._evidence.unknown_tablets.update(error.tablet_id.decode() for error in response.errors
                                                   if error.status.message.startswith("Unknown tablet"))
+            gone = {error.tablet_id for error in response.errors if error.status.code == statuses.NOT_FOUND}
+            self._evidence.unlisted_tablets.update(one.decode() for one in request.tablet_ids if one not in gone)

@@ -53,6 +53,8 @@ class Evidence:
         unheard: For each master, the tablet servers that respond but send it no heartbeats. All are UUIDs.
         lagging_masters: The UUIDs of the followers that do not keep up with the leader master.
         unknown_tablets: The IDs of tablets that have a replica, and that the catalog has no record of.
+        unlisted_tablets: The IDs of the catalog's live tablets that have a replica, and that the report lacks because
+            the master did not know them to have started.
         outdated_tables: The names of tables whose replicas have a newer schema than the catalog.
         missing_tablet_counts: By table name, the number of hash buckets that have no tablet.
         without_health_service: The addresses of servers that cannot report `health`.
@@ -74,6 +76,7 @@ class Evidence:
     unheard: dict[str, list[str]] = field(default_factory=dict)
     lagging_masters: list[str] = field(default_factory=list)
     unknown_tablets: set[str] = field(default_factory=set)
+    unlisted_tablets: set[str] = field(default_factory=set)
     outdated_tables: set[str] = field(default_factory=set)
     missing_tablet_counts: dict[str, int] = field(default_factory=dict)
     without_health_service: list[str] = field(default_factory=list)

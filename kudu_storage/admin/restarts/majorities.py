@@ -4,6 +4,8 @@
      checked does not count.
  M2  A majority must remain in each configuration that may be in force: the master's, and the committed and the pending
      one of the leader.
+ M3  A tablet that has a leader can have rows, even if the master has not listed it as started. It is new, so its
+     running voters count without a probe.
 """
 from __future__ import annotations
 
@@ -15,6 +17,7 @@ from typing import Final, NamedTuple
 from kudu_storage.admin.advice import listed
 from kudu_storage.admin.doctor.findings import FAILED_PROBES_MAX, Evidence, tables_named
 from kudu_storage.admin.health import TabletReport
+from kudu_storage.admin.remote_replicas import state_of
 from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.common.majority import is_majority
 from kudu_storage.common.report_text import counted
@@ -23,9 +26,9 @@ _REDUNDANT_VOTERS_MIN: Final = 3
 
 
 class _Group(NamedTuple):
-    """A tablet, or the masters' catalog if `tablet` is None. `weakness` says why a voter does not count."""
+    """A tablet, or the masters' catalog if `table_name` is None. `weakness` says why a voter does not count."""
 
-    tablet: TabletReport | None
+    table_name: str | None
     replication_factor: int
     configs: list[frozenset[str]]
     weakness: Callable[[str], str | None]
@@ -45,7 +48,7 @@ class Majorities:
         self._failed = {(one.tablet.id, one.uuid) for one in evidence.failed_probes}
         self._failure_counts = Counter(one.uuid for one in evidence.failed_probes)
         self._unchecked = {address for _, address in evidence.unchecked}
-        self._groups = [self._catalog(), *map(self._group_of, evidence.report.tablets)]
+        self._groups = [self._catalog(), *map(self._group_of, evidence.report.tablets), *self._unlisted_groups()]
 
     def against_stopping(self, uuids: Set[str], *, allow_unreplicated: bool = False) -> list[str]:
         """Say which groups would have no majority if these servers were stopped together."""
@@ -74,15 +77,15 @@ class Majorities:
     def _sentences(self, uuids: Set[str], effect: str, cause_of: Callable[[_Group], str | None]) -> list[str]:
         if (trouble := self._evidence.report.survey.stopped_by) is not None:
             return [f"The cluster could not be examined: {trouble}."]
-        sentences, tablets = [], defaultdict[str, list[TabletReport]](list)
+        sentences, tablets = [], defaultdict[str, list[str]](list)
         for group in self._groups:
             if group.has_voter_in(uuids) and (cause := cause_of(group)):
-                if group.tablet is None:
+                if group.table_name is None:
                     sentences.append(f"The masters' catalog {effect}: {cause}.")
                 else:
-                    tablets[cause].append(group.tablet)
+                    tablets[cause].append(group.table_name)
         return sentences + [
-            f"{counted(len(found), 'tablet')} of {tables_named({one.table_name for one in found})} {effect}: {cause}."
+            f"{counted(len(found), 'tablet')} of {tables_named(found)} {effect}: {cause}."
             for cause, found in sorted(tablets.items())]
 
     def _shortfall(self, group: _Group, voters: frozenset[str], stopped: Set[str]) -> str | None:
@@ -120,8 +123,24 @@ class Majorities:
             configs += self._configs_on(leader, tablet.id)
             if tablet.table_name in self._evidence.unprobed_tables:
                 why_unchecked = "this user may not write and scan, so the replicas could not be checked"
-        return _Group(tablet, self._evidence.tables[tablet.table_id].num_replicas, configs,
+        return _Group(tablet.table_name, self._evidence.tables[tablet.table_id].num_replicas, configs,
                       partial(self._replica_weakness, tablet), why_unchecked)
+
+    def _unlisted_groups(self) -> Iterator[_Group]:
+        """M3."""
+        def weakness(tablet_id: str, uuid: str) -> str | None:
+            if why := self._server_weakness(uuid):
+                return why
+            status = self._evidence.servers[uuid].replicas.get(tablet_id)
+            return None if status is not None and state_of(status) == "RUNNING" else "has no running replica"
+
+        for uuid, server in self._evidence.servers.items():
+            for tablet_id in self._evidence.unlisted_tablets.intersection(server.replicas, server.consensus):
+                if server.consensus[tablet_id].leader_uuid == uuid:
+                    configs = list(self._configs_on(uuid, tablet_id))
+                    # An even number of voters means that one is being replaced.
+                    yield _Group(server.replicas[tablet_id].table_name, len(configs[0]) | 1, configs,
+                                 partial(weakness, tablet_id), None)
 
     def _configs_on(self, uuid: str, tablet_id: str) -> Iterator[frozenset[str]]:
         state = self._evidence.servers[uuid].consensus[tablet_id]

@@ -1,10 +1,15 @@
 """The doctor and safe restarts beside new tablets that cannot start, whose table the masters refuse to locate."""
 from __future__ import annotations
 
-import pytest
-from support.commands import run_ours
-from support.servers.ranged_tables import create_ranged, keys_of
+import asyncio
+import shutil
 
+import pytest
+from support.commands import run_ours, succeeds
+from support.servers.ranged_tables import create_ranged, keys_of, write_keys
+
+from kudu_storage.admin import survey
+from kudu_storage.admin.placement import started_tablets_of
 from sim.cluster.scripted.test_added_ranges import add_range_without_waiting, fill_two_disks
 from sim.cluster.scripted.test_safe_restarts import objection, only, rolling_restart
 
@@ -36,3 +41,35 @@ def test_a_range_that_waits_for_a_restarted_server_starts_before_the_next_restar
     create_ranged(client, "t", [(0, 10)])
     done = rolling_restart(cluster, restart, only(*cluster.tservers[:2]), TIMEOUT, "--wait_secs=20")
     assert (done.returncode, len(restarted)) == (0, 2), done
+
+
+def test_a_table_that_gets_rows_during_the_wait_for_another_counts(cluster, client, monkeypatch):
+    async def after_the_wait(*arguments, **options):
+        if not created:
+            created.append(await asyncio.to_thread(create_ranged, client, "new", [(0, 10)], replicas=1))
+        return await started_tablets_of(*arguments, **options)
+
+    created = []
+    create_ranged(client, "t", [(0, 10)])
+    succeeds("tserver", "state", "enter_maintenance", cluster.master_addresses, cluster.tservers[0].uuid)
+    add_range_without_waiting(client)
+    monkeypatch.setattr(survey, "started_tablets_of", after_the_wait)
+    assert 'table "new" would have no working majority' in objection(cluster, *cluster.tservers, flags=[TIMEOUT])
+
+
+def test_a_tablet_that_only_a_restored_catalog_takes_for_unstarted_counts(cluster, client, tmp_path):
+    [master], (first, *others) = cluster.masters, cluster.tservers
+    create_ranged(client, "t", [(0, 10)])
+    succeeds("tserver", "state", "enter_maintenance", cluster.master_addresses, first.uuid)
+    add_range_without_waiting(client)
+    cluster.kill(master)
+    shutil.copytree(master.folder, tmp_path / "master")
+    cluster.restart(master)
+    succeeds("tserver", "state", "exit_maintenance", cluster.master_addresses, first.uuid)
+    write_keys(client.table("t"), [11])
+    cluster.kill(master)
+    shutil.rmtree(master.folder)
+    shutil.copytree(tmp_path / "master", master.folder)
+    cluster.restart(master)
+    assert '2 tablets of table "t" would have no working majority' in objection(cluster, *others, flags=[TIMEOUT])
+    assert objection(cluster, first, flags=[TIMEOUT]) is None
