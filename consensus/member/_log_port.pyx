@@ -81,10 +81,11 @@ cdef class ReplicaLogBase:
         try:
             token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)
         except LogBackpressure:
+            room = self._loop.create_future()
             if not self._pending:       # Only COMMITs are queued, and no event says when they have been written.
                 self._writer.hurry()
-                return self._loop.create_task(asyncio.sleep(0.001))
-            room = self._loop.create_future()
+                self._loop.call_later(0.001, room.set_result, None)
+                return room
             self.capacity_waiters.append(room)
             if self.is_unwritten:
                 _settle_soon(self)      # the driver waits, so it will not come to write_short()
