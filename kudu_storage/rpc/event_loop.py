@@ -68,6 +68,7 @@ class EventLoop(LoopBase, asyncio.SelectorEventLoop):
     """An event loop. Only the thread that drives it may call its methods, except wake()."""
 
     def __init__(self) -> None:
+        self._has_sockets = False       # The finalizer also closes a loop that has got no descriptors.
         selector: Any = selectors.PollSelector()        # it has no kernel state that a fork would share
         self._poll_sockets = selector._selector.poll
         LoopBase.__init__(self, selector, self._poll_sockets)
