@@ -2,21 +2,18 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import copy
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from functools import partial
 from typing import Any, Final, Self, TypeVar
 
-from kudu_storage._native.rows.request import UNSET
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.table.async_methods import AsyncTableMethods
-from kudu_storage.table.operations import Record, WriteOperation
+from kudu_storage.table.operations import Record, WriteOperation, detached
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.writes.open_transactions import AsyncBlock
@@ -68,11 +65,11 @@ class AsyncTransaction:
 
     def update(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
         """Update a row. Raises RowNotFound, or ConditionFailed unless it has the values in `expect`."""
-        return self._write(partial(self._transaction.update, expect=_as_now(expect)), record)
+        return self._write(partial(self._transaction.update, expect=detached(expect)), record)
 
     def delete(self, key: Any, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
         """Delete the row with this primary key. Raises as `update()`."""
-        return self._write(partial(self._transaction.delete, expect=_as_now(expect)), key)
+        return self._write(partial(self._transaction.delete, expect=detached(expect)), key)
 
     def increment(self, key: Any, amounts: Mapping[str, Any]) -> Awaitable[dict[str, Any]]:
         """Add to columns of a row, and return their new values."""
@@ -87,7 +84,7 @@ class AsyncTransaction:
             if not done.cancelled():
                 self._writes.discard(done)
 
-        self._writes.add(writing := self._call(method, *map(_as_now, arguments)))
+        self._writes.add(writing := self._call(method, *map(detached, arguments)))
         writing.add_done_callback(forget)
         return writing
 
@@ -152,17 +149,3 @@ class AsyncTransaction:
         except RuntimeError:        # The program is ending, or can start no thread.
             self._transaction._release()
         self._thread.shutdown(wait=False)
-
-
-def _as_now(argument: Any) -> Any:
-    """The caller may use a record, or a buffer or JSON value in it, for another row before it awaits the write."""
-    if isinstance(argument, WriteOperation):
-        operation = copy.copy(argument)
-        operation.values = [value if value is UNSET else _as_now(value) for value in argument.values]
-        return operation
-    if isinstance(argument, Row):
-        return argument
-    for copy_of in copy.deepcopy, copy.copy:
-        with contextlib.suppress(TypeError, RecursionError):        # such as a read-only view
-            return copy_of(argument)
-    return argument

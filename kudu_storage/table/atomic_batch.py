@@ -7,7 +7,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.operations import Record
+from kudu_storage.table.operations import Record, detached
 from kudu_storage.table.row_writes import RowRequest, TableBase, key_as_record
 
 _Done = TypeVar("_Done")
@@ -57,6 +57,7 @@ class _Batch(Generic[_Done]):
         if operations.members and operations.members[0].schema != operation.schema:
             raise not_atomic("its operations use different schemas of the table")
         operations.add(operation)
+        operation.values = list(map(detached, operation.values))        # A tablet encodes them again at the end.
 
     def _begin(self) -> Self:
         if self._was_entered:

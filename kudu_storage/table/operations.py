@@ -1,6 +1,9 @@
 """Single row operations as values, as new_insert() and similar methods return them."""
 from __future__ import annotations
 
+import contextlib
+import copy
+import datetime
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Literal
@@ -14,12 +17,14 @@ from kudu_storage.schema.records import row_by_name
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, expectation, values_of
+from kudu_storage.table.result import Row
 
 KINDS: Final = {
     "insert": RowOp.INSERT, "upsert": RowOp.UPSERT, "update": RowOp.UPDATE, "delete": RowOp.DELETE,
     "insert_ignore": RowOp.INSERT_IGNORE, "upsert_ignore": RowOp.UPSERT_IGNORE, "update_ignore": RowOp.UPDATE_IGNORE,
     "delete_ignore": RowOp.DELETE_IGNORE,
 }
+_IMMUTABLE: Final = (int, str, float, bytes, datetime.date, Row)
 FlushMode = Literal["sync", "background", "manual"]     # when a session sends its operations
 
 
@@ -97,6 +102,25 @@ def schema_of(operation: object) -> Schema:
         raise WrongType(f"{operation!r:.80} is not a write operation",
                         advice="an operation from new_insert(), new_upsert(), new_update() or new_delete()")
     return operation._schema
+
+
+def detached(argument: Any) -> Any:
+    """Copy an argument of a write that is encoded later, since the caller may use a record, buffer or list again."""
+    if argument is None or argument is UNSET or isinstance(argument, _IMMUTABLE):
+        return argument
+    if isinstance(argument, memoryview):
+        return argument.tobytes()
+    if isinstance(argument, WriteOperation):
+        operation = copy.copy(argument)
+        operation.values = list(map(detached, argument.values))
+        return operation
+    with contextlib.suppress(TypeError, RecursionError):
+        with contextlib.suppress(TypeError):        # It is a view, or contains one.
+            return copy.deepcopy(argument)
+        if isinstance(argument, Mapping):
+            return dict(zip(argument, map(detached, argument.values()), strict=True))
+        return type(argument)(map(detached, argument)) if type(argument) in (list, tuple) else copy.copy(argument)
+    return argument
 
 
 def _operation(kind: int, schema: Schema, cells: dict[str, Any],
