@@ -1,9 +1,10 @@
 """Selects the tablet that a caller means in a file system, and checks it against the schema given for creation."""
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 
-from kudu_storage.errors import InvalidArgument, NotFound, WrongType
+from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, WrongType
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
@@ -116,6 +117,15 @@ def check_same(there: Schema, wanted: Schema, path: str, *, allows_added: bool =
         more = f"; and {len(found) - _DIFFERENCES_SHOWN} more" if len(found) > _DIFFERENCES_SHOWN else ""
         raise InvalidArgument(f"the table already exists with a different schema: {shown}{more}", path=path,
                               advice="open() without create and then new_table_alterer(), or another table_name")
+
+
+def seems_to_fit(roots: ServerRoots, tablet_id: str, wanted: Schema) -> bool:
+    """Return whether a tablet's superblock has these columns, and perhaps added ones. Its log may have later ones."""
+    with contextlib.suppress(KuduStorageError):
+        if (path := roots.tablet(tablet_id).superblock_path) is not None:
+            check_same(read_superblock(path).schema, wanted, str(path), allows_added=True)
+            return True
+    return False
 
 
 def _is_optional(column: ColumnSchema) -> bool:

@@ -131,10 +131,10 @@ class TabletService(LogService):
                 if not (arguments.get("must_create") and name in of_creation)}
         kept.update(self.require_archive(arguments))
         kept.pop("version_column", None)        # It may be altered before a later owner opens the tablet.
-        if (ttl := Ttl.of(arguments.get("ttl"))) is not None:
+        self.tablet.scrub_by(arguments)
+        if (ttl := Ttl.of(arguments.get("ttl"))) is not None:       # It comes last, so that a refusal deletes no rows.
             # Later owners get the column's id, because it may be renamed or dropped by then.
             kept["ttl_column_id"] = self.tablet.expire_by(ttl, arguments.get("ttl_column_id"))
-        self.tablet.scrub_by(arguments)
         return {**kept, "tablet_id": self.key, "table_name": None, "create": None}
 
     def close(self, left_by: str | None = None) -> None:

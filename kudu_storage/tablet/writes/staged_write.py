@@ -86,6 +86,8 @@ class StagedWrite:
         snapshot, view = rows.read_point(rows.latest)
         self._leader.require_paused(self._pause)
         schema, place = view.schema, view.schema.names.index
+        for predicate in wanted.predicates:
+            predicate.require_same_type(schema)
         shown = schema.names if wanted.names is None else wanted.names
         names = [*shown, *(name for name in schema.primary_keys() if name not in shown)]
         keys = [names.index(name) for name in schema.primary_keys()]

@@ -1,0 +1,35 @@
+"""Programs of two versions meet on one table."""
+import pytest
+
+from kudu_storage import Tablet, schema_of
+from kudu_storage.errors import InvalidArgument
+
+COLUMNS = {"id": "int64 key", "seen": "timestamp"}
+
+
+@pytest.mark.parametrize("options", [
+    {"create": schema_of({**COLUMNS, "other": "int64"}), "allow_added_columns": True}, {"scrub": "1d"}])
+def test_a_refused_opening_expires_no_rows(tmp_path, options):
+    with Tablet.create(tmp_path, schema_of(COLUMNS), shared=True, scrub="7d") as table:
+        with pytest.raises(InvalidArgument):
+            Tablet.open(tmp_path, shared=True, ttl=("seen", "1d"), **options)
+        assert "ttl" not in table.stats()
+
+
+def test_options_can_name_added_columns(tmp_path):
+    options = {"create": schema_of(COLUMNS), "allow_added_columns": True, "ttl": ("due", 0), "version_column": "due"}
+    with pytest.raises(InvalidArgument, match="does not exist"):
+        Tablet.open(tmp_path, **options)
+    with Tablet.create(tmp_path, schema_of(COLUMNS)) as table:
+        table.add_missing_columns({"due": "timestamp"}).new_table_alterer().set_version_column("due").alter()
+    with Tablet.open(tmp_path, **options) as table:
+        assert table.stats()["ttl"]["column"] == "due"
+
+
+def test_a_transaction_refuses_a_predicate_for_a_former_type(tmp_path):
+    with Tablet.create(tmp_path, schema_of({"id": "int64 key", "price": "int64"})) as table:
+        cheap = table["price"] < 10
+        table.new_table_alterer().drop_column("price").alter()
+        table.add_missing_columns({"price": "double"})
+        with table.transaction() as t, pytest.raises(InvalidArgument, match="was built for type int64"):
+            t.scan(cheap)
