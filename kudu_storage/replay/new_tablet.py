@@ -44,6 +44,7 @@ from kudu_storage.replay.recovered_rows import SettledRows, settled_rows
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.rowsets_on_disk import newest_flushed
 from kudu_storage.schema.rules import check_table_name
+from kudu_storage.table.conditions import store_version_column_id, version_column_id, version_column_name
 from kudu_storage.table.row_digest import RowDigest
 from kudu_storage.tablet.stores.auto_increment import store_counter, stored_counter
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
@@ -116,7 +117,8 @@ def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathL
     expected = RowDigest.of(found.tablet.scan())
     if blocks is not None and not any(problem.kind == "lost_tail" for problem in report.problems):
         check_against_log(files, expected, replace(options, progress=None))
-    rows = replace(found.rows, applied=_FIRST, pending=(), transactions={}, table_name=None)
+    rows = replace(found.rows, applied=_FIRST, pending=(), transactions={}, table_name=None,
+                   extra_config=found.rows.extra_config if has_columns else None)       # It may name a dropped column.
     done = write_replica(superblock, sole_voter_metadata(uuid, _FIRST.term), uuid, rows, out, blocks=blocks, disk=disk,
                          writing=writing, snapshot=None if cut_at is None else _SnapshotRows(found.tablet, cut_at))
     verify_rebuilt(done, expected)
@@ -148,9 +150,11 @@ def _superblock(found: SettledRows, table_name: str, table_id: str, cut_at: int 
     message.CopyFrom(found.superblock.message)
     message.tablet_id, message.table_id, message.table_name = tablet_id.encode(), table_id.encode(), table_name
     message.ClearField("txn_metadata")
-    counter = stored_counter(message)
+    counter, version_id = stored_counter(message), version_column_id(message.extra_config)
     message.DiscardUnknownFields()      # the terms of the old group
     store_counter(message, counter)
+    if version_column_name(found.tablet.schema, version_id) is not None:        # It may have been added after the time.
+        store_version_column_id(message.extra_config, version_id)
     store_history(message, cut_at or found.tablet.history.mark, ())
     return message
 
@@ -180,7 +184,7 @@ def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None, h
         yield ("the partition is unknown, so the tablet covers all keys; if the table had other tablets, it lacks "
                "their rows")
         if found.rows.extra_config is None:
-            yield "the table's configuration is unknown, so it has the default history retention"
+            yield "the table's configuration is unknown, so it has the default history retention and no version column"
         if found.rows.report.pending and not found.rows.report.pending_applied:
             yield ("whether the pending operations were committed is unknown, so the tablet lacks them; "
                    "--include-pending adds them in `replay`")
@@ -189,3 +193,6 @@ def _unknown(found: SettledRows, default_name: str | None, cut_at: int | None, h
     if not has_columns:
         yield ("the columns of that time are unknown, so the tablet has the later ones of the tablet metadata; "
                "only an earlier backup has a column that was dropped since")
+    elif found.rows.report.at is not None and found.superblock is not None \
+            and found.superblock.schema_version > found.schema_version:
+        yield "the table was altered after that time, so it may have a later name or configuration"

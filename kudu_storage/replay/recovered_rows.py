@@ -169,6 +169,8 @@ def settled_rows(files: TabletFiles, result: Replay, read: ReadReplica | None) -
     assert result.tablet is not None        # Otherwise the report has a problem.
     rows = _recovered(read, report, result.tablet.layout)
     newest = max(read.replayer.tally.last_timestamp, newest_flushed(rows.rowsets))
+    if report.at is not None:       # The superblock may be of a later time.
+        rows = replace(rows, table_name=read.schemas.table_name, extra_config=read.schemas.extra_config)
     return SettledRows(replace(rows, applied_timestamp=newest if report.at is None else min(newest, report.at)),
                        result.tablet, read.superblock, read.schemas.layout.schema, read.schemas.version,
                        read.replayer.tally.first_timestamp)
