@@ -133,6 +133,8 @@ def log_info(catalog: Catalog, service: Service, source: SourceDir, tablet_id: s
     for record, end in starts_of(service, source, tablet_id):
         first, last = (record.last_timestamp, record.started) if record else (0, 0)
         if history is not None:
+            if record is None and rebuilt_at(history) and any(tablet_id in one.ends for one in source.records):
+                continue        # Its first rows were never in its log, so its times begin with that backup.
             if record is None and (first := first_timestamp(history) or 0) == 0:
                 problems.append("no backup has this log, and its first operation is not in the archive")
                 problems += [f"{branch.name} lacks {segment_name(gap[0])} to {segment_name(gap[-1])}"
@@ -161,6 +163,12 @@ def first_timestamp(history: History) -> int | None:
     if (found := branch.find(1)) is not None:
         return found.timestamp
     return branch.timeline.end_of(1) if branch.timeline.lacks_key else None
+
+
+def rebuilt_at(history: History) -> int | None:
+    """Return when a rebuild has created a tablet, whose first segment then has only operation 2 (new_tablet.I3)."""
+    outline = history.branches[0].outline(1)
+    return outline.end_timestamp if outline and outline.first_index == outline.last_index == 2 else None
 
 
 def _last_operation(route: Route) -> int:

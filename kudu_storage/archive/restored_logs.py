@@ -10,7 +10,7 @@ from pathlib import Path
 
 from kudu_storage.archive import access
 from kudu_storage.archive.catalog import Catalog, later_logs
-from kudu_storage.archive.listing import first_timestamp
+from kudu_storage.archive.listing import first_timestamp, rebuilt_at
 from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
@@ -122,10 +122,15 @@ class RestoredLogs:
                               if one in wanted and not (files.log_dir and tablet_id_in(files.log_dir))]
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
             try:
-                return [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
+                results = [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
             except InvalidArgument:     # Only the replay shows whether a table was renamed in time.
                 self._require_distinct_names(wanted, own)
                 raise
+            found = {*wanted, *(result.table_name for result in results)}
+            self.warnings += [f"no restored table is named {name!r}: the one that had this name was renamed, and any "
+                              "that has replaced it is left out" for name in self._options.tables or ()
+                              if name not in found]
+            return results
 
     def _without_deleted(self, tablet_ids: list[str], record: Record) -> list[str]:
         """Leave out the tablets that were deleted between the backup and the requested time, and not used again."""
@@ -151,9 +156,15 @@ class RestoredLogs:
         following = [one for one in self._source.records if one.number > record.number][:1]
         self.warnings += [f"tablet {tablet_id} is left out: it is not archived, and is newer than backup {record.id}"
                           for one in following for tablet_id in sorted(one.ends.keys() - ids - record.ends.keys())]
-        created = {one: (self._archive.has(one) and first_timestamp(self._archive.history(one))) or 0
-                   for one in sorted(ids - record.ends.keys())}
+        created = {one: self._creation_of(one) for one in sorted(ids - record.ends.keys())}
         return sorted((one for one in created if at is None or created[one] < at), key=lambda one: -created[one])
+
+    def _creation_of(self, tablet_id: str) -> int:
+        """Return the hybrid time at which a tablet was created, or 0 if it is unknown."""
+        if not self._archive.has(tablet_id):
+            return 0
+        history = self._archive.history(tablet_id)
+        return first_timestamp(history) or rebuilt_at(history) or 0
 
     def _names_of(self, tablet_id: str, files: TabletFiles | None) -> list[str]:
         names = self._catalog.table_names(self._source, tablet_id)
@@ -218,7 +229,7 @@ class RestoredLogs:
             raise
         if result.table_name is not None:
             self.warnings.append(f"table {result.table_name!r} is in no earlier backup, so it may lack its "
-                                 f"{'' if names else 'name and its '}configuration")
+                                 f"{'' if names else 'name and its '}configuration, such as a version column")
         return result
 
     def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
@@ -231,6 +242,9 @@ class RestoredLogs:
         if continuation is None:
             self.warnings.append(f"the repository has no archived segments of log {tablet_id}, so any writes after the "
                                  "backup are missing")
+        else:
+            self.warnings += [f"{name} is corrupt, so the surviving directory's segment was used"
+                              for name in continuation.replaced]
         allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
         if self._record and tablet_id in self._record.ends and continuation is not None:
             allows_short |= _limit_gap(continuation, self._record, options.at)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
@@ -27,7 +27,7 @@ from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, number_of
 from kudu_storage.common import arguments
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of, time_text
-from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations
+from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingKey, MissingOperations
 from kudu_storage.fs.files.checked_json import encode_checked
 from kudu_storage.fs.files.layout import WALS, find_tablets
 from kudu_storage.fs.files.permissions import Permissions
@@ -43,6 +43,7 @@ from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record
 from kudu_storage.wal.lineage import RESTORED, directory_id
+from kudu_storage.wal.manifest import read_log_manifest
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +118,7 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             raise InvalidArgument(f"this is the directory that was backed up on {source.host}, or a clone of its "
                                   "volume, so it may have writes that the repository lacks", path=source.path,
                                   advice="`archive restore --surviving` with it, or --repository-only for a clone")
+        losses = list(_lost_logs(source)) if surviving is True else []
         report = restore_source(catalog, service, source, target, RestoreOptions(
             timestamp, names or (None if name == service.name else [name]), None if branch == source.id else branch,
             surviving_directory(source, surviving), allow_short_log, access.provider_for(key) if old_keys else None,
@@ -124,7 +126,7 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             replaces=take_over or (is_same_host and os.path.realpath(target) == source.path)))
         if take_over:
             service.choice_of(_identity(target)).write(repository, service.home, access.now())
-        return report
+        return replace(report, warnings=(*report.warnings, *losses))
 
 
 def _identity(root: Path) -> str:
@@ -134,16 +136,36 @@ def _identity(root: Path) -> str:
 def surviving_directory(source: SourceDir, given: AnyPath | bool) -> Path | None:
     """Return the directory that was named, or with True the source's own if it is still there."""
     if not isinstance(given, bool):
-        return Path(arguments.directory(given, "surviving must be a string, a path or a bool"))
+        root = Path(arguments.directory(given, "surviving must be a string, a path or a bool"))
+        with contextlib.suppress(OSError):      # The restore reports that.
+            _logs_in(root)
+        return root
     return Path(source.path) if given and source.host == os.uname().nodename and _is_at_its_path(source) else None
 
 
 def _is_at_its_path(source: SourceDir) -> bool:
     with contextlib.suppress(OSError):
         if _identity(root := Path(source.path)) == source.directory_id:
-            found = set(os.listdir(root / WALS) if is_dir(root / WALS) else filter(None, [tablet_id_in(root)]))
+            found = _logs_in(root)
             return bool(found & (source.tablet_ids or found))       # It may have been emptied.
     return False
+
+
+def _logs_in(root: Path) -> set[str]:
+    """Return the tablet ids of a surviving directory's logs. Raises MissingKey or OSError."""
+    try:
+        return set(os.listdir(root / WALS) if is_dir(root / WALS) else filter(None, [tablet_id_in(root)]))
+    except MissingKey as error:
+        error.advice = f"{error.advice}; `archive restore --repository-only` leaves this directory out"
+        raise
+
+
+def _lost_logs(source: SourceDir) -> Iterator[str]:
+    """Yield a warning if the source is still at its path without any log, and its other files show that it had one."""
+    with contextlib.suppress(OSError):
+        if _identity(root := Path(source.path)) == source.directory_id and not _logs_in(root) \
+                and (is_dir(root / WALS) or ((manifest := read_log_manifest(root)) and manifest.acknowledged.op_index)):
+            yield f"{root} has lost its log segments, so any writes that were not archived are missing"
 
 
 def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: Path, options: RestoreOptions

@@ -1,11 +1,13 @@
 """A restore from a surviving directory that has a fault of its own."""
 import os
+import shutil
 from pathlib import Path
 
 import pytest
 
 from kudu_storage import Log, Tablet, archive, schema_of
-from kudu_storage.errors import CorruptionError
+from kudu_storage.errors import CorruptionError, MissingKey
+from kudu_storage.fs.files.layout import LOG_INSTANCE
 
 
 def test_a_corrupt_unarchived_segment_points_to_all_that_is_archived():
@@ -43,3 +45,51 @@ def test_a_table_that_has_lost_all_its_segments_gives_a_warning():
         segment.unlink()
     (warning,) = archive.restore("safe", "shop", "out").warnings
     assert f"has lost the log of tablet {tablet_id}" in warning
+
+
+def test_a_log_that_has_lost_all_its_segments_gives_a_warning():
+    with Log.open("shop", create=True, archive="safe") as log:
+        log.append(b"paid").wait()
+    archive.backup("shop", "safe")
+    for segment in Path("shop").glob("wal-*"):
+        segment.unlink()
+    (warning,) = archive.restore("safe", "shop", "out").warnings
+    assert "has lost its log" in warning
+
+
+def test_a_directory_that_has_lost_the_logs_of_all_tables_gives_a_warning():
+    with Tablet.open("shop", create=schema_of({"id": "int64 key"}), archive="safe") as table:
+        archive.backup("shop", "safe")
+    shutil.rmtree(f"shop/wals/{table.tablet_id}")
+    (warning,) = archive.restore("safe", "shop", "out").warnings
+    assert "has lost its log" in warning
+
+
+@pytest.mark.parametrize("part", [slice(0, 8), slice(1000, 1008), slice(1000, None)], ids=["header", "entry", "end"])
+def test_an_intact_original_stands_in_for_a_corrupt_archived_segment(part):
+    with Log.open("shop", create=True, archive="safe") as log:
+        for number in range(3):
+            log.append(os.urandom(4000)).wait()
+            log.flush_archive()
+            if not number:
+                archive.backup("shop", "safe")
+        log.append(b"not archived").wait()
+        (segment,) = Path("safe").glob("*/wal-000000002")
+        data = bytearray(segment.read_bytes())
+        data[part] = b"corrupt!"
+        segment.unlink()
+        segment.write_bytes(data)
+        report = archive.restore("safe", "shop", "out")
+    assert report.results[0].count == 4
+    assert f"{segment} is corrupt" in report.warnings[0]
+
+
+def test_a_directory_that_has_lost_its_key_points_to_the_repository():
+    key = bytes(range(32))
+    with Log.open("first", create=True, archive="safe", key=key) as log:
+        log.append(b"paid").wait()
+    archive.backup("first", "safe", key=key)
+    os.rename("first", "moved")     # This process remembers the key under the former path.
+    os.unlink(f"moved/{LOG_INSTANCE}")
+    with pytest.raises(MissingKey, match="--repository-only"):
+        archive.restore("safe", "first", "out", key=key, surviving="moved")

@@ -12,6 +12,7 @@ V5  If the backup has all of its last segment, an archived copy that cannot be r
 """
 from __future__ import annotations
 
+import contextlib
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -21,8 +22,9 @@ from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, MissingKey, Truncated
+from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, DiskError, MissingKey, NotFound, Truncated
 from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.archive.history.routes import (
     OR_SHORT_LOG,
     OTHER_HISTORY,
@@ -71,6 +73,7 @@ class Continuation:
         other_timelines: The archive's other histories of the log.
         surviving: The log's own directory, if one was given.
         truncations: Those of the route's directory, also where they began a later branch.
+        replaced: The corrupt archived segments for which the surviving directory's stand in.
     """
 
     route: Route
@@ -80,6 +83,7 @@ class Continuation:
     other_timelines: list[str] = field(default_factory=list)
     surviving: Path | None = None
     truncations: set[Truncation] = field(default_factory=set)
+    replaced: list[str] = field(default_factory=list)
 
     @property
     def files(self) -> list[SegmentFile]:
@@ -127,7 +131,7 @@ class _Walk:
                 self.name, self.is_surviving = timeline.name_of(sequence), timeline.is_surviving
                 if part is None and leg is self._route.legs[0] and self._is_unusable_duplicate(timeline, sequence):
                     continue
-                with open_segment(timeline.path_of(sequence)) as segment:
+                with open_segment(self._best_copy(timeline, sequence)) as segment:
                     self._check_header(segment, timeline)
                     if part is None:
                         part = self._join(segment, leg, timeline)
@@ -137,6 +141,17 @@ class _Walk:
                         return False
                     self._add(part, segment, timeline)
         return True
+
+    def _best_copy(self, timeline: StoredTimeline, sequence: int) -> str:
+        """Return the path of an archived segment, or that of its original if only that one is intact."""
+        path = timeline.path_of(sequence)
+        if timeline.original is not None and exists(original := str(timeline.original / segment_name(sequence))) \
+                and not _is_intact(path):
+            with contextlib.suppress(DiskError, NotFound):
+                if _is_intact(original):
+                    self.result.replaced.append(self.name)
+                    return original
+        return path
 
     def _is_unusable_duplicate(self, timeline: StoredTimeline, sequence: int) -> bool:
         """V5."""
@@ -229,6 +244,13 @@ def _verified(segment: Segment) -> EntryTally:
             != (tally.min_replicate_index, tally.max_replicate_index):
         raise BadFormat("the segment has other operations than its footer records", advice=_RESTORE)
     return tally
+
+
+def _is_intact(path: str) -> bool:
+    with contextlib.suppress(*SPOILT), open_segment(path) as segment:
+        _verified(segment)
+        return segment.closed
+    return False
 
 
 def _is_complete(segment: Segment, timeline: StoredTimeline, *, is_last: bool) -> bool:

@@ -70,6 +70,7 @@ class StoredTimeline:
         promised: The segment that it is known to have reached, or that its log had.
         acknowledged: For the log's own directory, how far it was written. Otherwise None.
         lacks_key: Whether a segment could not be decrypted.
+        original: The surviving directory of whose segments it has copies, or None.
     """
 
     def __init__(self, location: Location, scratch: Callable[[], Path], on_download: OnDownload) -> None:
@@ -83,6 +84,7 @@ class StoredTimeline:
         self.promised = max(self.latest.sequence if self.latest else 0, self.owner.closed_sequence if self.owner else 0)
         self.acknowledged: Position | None = None
         self.lacks_key = False
+        self.original: Path | None = None
         self._scratch, self._on_download = scratch, on_download
         self._local = location if isinstance(location, Path) else None
         self._outlines: dict[int, Outline | None] = {}
@@ -101,6 +103,9 @@ class StoredTimeline:
                       and own.outline(timeline.last) in (None, timeline.outline(timeline.last))), default=0)
         record = read_record(directory)
         for timeline in archived:       # If one copy of the last archived segment cannot be read, the other stands in.
+            if record and record.timeline == timeline.name and timeline.directory_id == own.directory_id \
+                    and timeline.owner is not None and timeline.owner.truncations == own.owner.truncations:
+                timeline.original = directory
             if record and (record.timeline, record.sequence) == (timeline.name, timeline.last) \
                     and own.has(timeline.last):
                 if (outline := own.outline(timeline.last)) is None:
