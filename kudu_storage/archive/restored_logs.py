@@ -225,7 +225,8 @@ class RestoredLogs:
             result = self._one(TabletFiles(tablet_id, directory), None)
         except CorruptionError as error:
             if self._record is not None:
-                error.advice = f"`archive restore --table` for the others, as no earlier backup has tablet {tablet_id}"
+                others = f"`archive restore --table` for the others, as no earlier backup has tablet {tablet_id}"
+                error.advice = f"{error.advice}; or {others}" if error.advice else others
             raise
         if result.table_name is not None:
             self.warnings.append(f"table {result.table_name!r} is in no earlier backup, so it may lack its "

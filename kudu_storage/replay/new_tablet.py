@@ -173,7 +173,9 @@ def _server_in(roots: ServerRoots, new: Superblock) -> str:
             continue
         if there.is_ready and there.table_name == new.table_name and there.table_id != new.table_id:
             raise InvalidArgument(f"the directory already holds a table named {new.table_name!r}",
-                                  path=str(roots.wal_root), advice="an empty directory, or `replay --table-name`")
+                                  path=str(roots.wal_root),
+                                  advice="an empty directory, or `replay --table-name`; if two tables of a backup have "
+                                         "that name, `archive restore --table` with a tablet id")
     return uuid
 
 
