@@ -30,6 +30,7 @@ from kudu_storage.fs.file_system import all_roots, server_instance
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC
 from kudu_storage.fs.files.key_providers import ROTATING_VERSION, KeyProvider, WrappedKey
 from kudu_storage.fs.files.layout import (
+    ARCHIVED_KEYS,
     CONSENSUS_META,
     INSTANCE,
     LOG_INSTANCE,
@@ -172,19 +173,25 @@ def _reachable(path: Path) -> Path:
     return path
 
 
-def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
+def _files_in(paths: Iterable[Path], instance: Path) -> Iterator[Path]:
     for path in map(_reachable, paths):
         if is_file(path):
             yield path
-        elif is_dir(path) and path.name != "lost+found":
-            yield from _files_in(path.iterdir())
+        elif is_dir(path) and path.name != "lost+found" and not _has_other_key(path, instance):
+            yield from _files_in(path.iterdir(), instance)
+
+
+def _has_other_key(directory: Path, instance: Path) -> bool:
+    """Return whether a directory is of a nested store or an archive, whose file keys a new header would destroy."""
+    own = Path(instance_file_of(directory))
+    return own != instance and (is_file(own) or is_dir(directory / ARCHIVED_KEYS))
 
 
 def _headers_under(instance: Path) -> dict[str, bytes]:
     """Return the header of each file that this instance file has the key of, by its path relative to the root."""
     root, headers = instance.parent, {}
     files = filter(is_file, map(_reachable, root.iterdir())) if instance.name == LOG_INSTANCE else \
-        _files_in(root / name for name in ENCRYPTED_DIRECTORIES)
+        _files_in((root / name for name in ENCRYPTED_DIRECTORIES), instance)
     for path in files:
         with open(path, "rb") as file:
             header = file.read(HEADER_BYTES)
