@@ -121,7 +121,7 @@ class Comparison:
         self._applier: MachineApplier | None = None
         self._waiters: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._file_lock = asyncio.Lock()
-        self._is_open = self._has_warned = self._owes_terms = False
+        self._is_open = self._has_warned = self._owes_terms = self.had_snapshot = False
 
     # -- life cycle ----------------------------------------------------------------------------------------------------
     async def open(self, snapshot: StateSnapshot | None, state_index: int, log_index: int) -> None:
@@ -191,7 +191,8 @@ class Comparison:
             stored = Stored(self._outcomes().newest(ERRORS_STORED_MAX), self.agreed_index,
                             self._is_open and self._is_on_disk, self.versions.known, self._diverged_index,
                             self._earlier if self._earlier.last > self.agreed_index else None, self.versions.uses,
-                            self.versions.first, self._group_id(), self._owed_index, self._led_terms, self._term)
+                            self.versions.first, self._group_id(), self._owed_index, self._led_terms, self._term,
+                            self.had_snapshot)
             if stored != self._stored:
                 await to_the_end(write_stored, self._path, stored, self._disk)
                 self._stored, self._has_warned = stored, False

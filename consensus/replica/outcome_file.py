@@ -49,6 +49,7 @@ class Stored(NamedTuple):
     owed_index: int = 0     # A leader may have acknowledged it, although it failed here (replica/comparison.C8).
     led_terms: tuple[int, ...] = (0,)       # Of the terms up to `term`, it may have led these and all before the first.
     term: int = 0
+    had_snapshot: bool = False      # A log that begins with the first operation does not show that one is missing.
 
     def until(self, index: int) -> Stored:
         return self._replace(outcomes=self.outcomes.part(0, index), agreed_index=min(self.agreed_index, index),
@@ -89,7 +90,8 @@ def _encode(stored: Stored) -> bytes:
     newest, earlier = stored.outcomes.newest(ERRORS_STORED_MAX), stored.earlier
     versions, outcomes = pack(stored.versions, newest, older=newest.older, uses=stored.uses, group_id=stored.group_id,
                               earlier=earlier and [earlier.plain(), earlier.older], first_version=stored.first_version,
-                              owed_index=stored.owed_index, led_terms=stored.led_terms, term=stored.term)
+                              owed_index=stored.owed_index, led_terms=stored.led_terms, term=stored.term,
+                              had_snapshot=stored.had_snapshot)
     fields = {"outcomes": outcomes, "agreed_index": stored.agreed_index, "is_open": stored.is_open,
               "versions": versions, "diverged_index": stored.diverged_index}
     versions[f"{_CHECKSUM}{crc32c(json.dumps(fields).encode())}"] = 0
@@ -107,7 +109,8 @@ def _decode(data: bytes) -> Stored:
                   int(found.diverged_index), Outcomes.from_plain(*extras["earlier"]) if extras.get("earlier") else None,
                   uses_from_plain(extras.get("uses", {})), int(extras.get("first_version", 0)),
                   int(extras.get("group_id", 0)), int(extras.get("owed_index", 0)),
-                  tuple(map(int, extras.get("led_terms") or [0])), int(extras.get("term", 0)))
+                  tuple(map(int, extras.get("led_terms") or [0])), int(extras.get("term", 0)),
+                  bool(extras.get("had_snapshot")))
 
 
 def read_stored(path: str) -> Stored:

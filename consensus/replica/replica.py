@@ -52,7 +52,7 @@ from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.first_start import is_from_former_group
 from consensus.replica.membership import Membership
-from consensus.replica.outcome_file import outcomes_path
+from consensus.replica.outcome_file import outcomes_path, read_stored
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.removal import RemovalWatch, removal_path
 from consensus.replica.repair import LOG, METADATA, Repair, advise, is_retained
@@ -229,6 +229,7 @@ class RaftReplica(ReplicaCalls):
         self._stalls = StallWatch(me, self._trail.note)
         self._comparison = Comparison(me, outcomes_path(self.folder, self.tablet_id), self._disk, Versions(me, sm),
                                       self, self._trail.note, is_on_disk=self._disk_state is not None)
+        self._snapshots.on_stored = partial(setattr, self._comparison, "had_snapshot", self._disk_state is not None)
         self._has_versions = self._comparison.versions.is_checked
         self._executor: object = None       # held from start() until the files are closed
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))
@@ -353,6 +354,12 @@ class RaftReplica(ReplicaCalls):
             # The state may be ahead of a log that is being refilled (disk_state.K2).
             last_index = max(found.recovered.last_index, origin.vote_floor.index if is_checked else 0)
             await self._disk_state.resume(found.snapshot, last_index, is_log_empty=found.first_index > last_index)
+            stored = await to_the_end(read_stored, outcomes_path(self.folder, self.tablet_id))
+            is_lost = found.snapshot is None and stored.had_snapshot and origin.admitted    # A readmission brings one.
+            if is_lost and not self._disk_state.resumed_index:      # repair.E3
+                raise CorruptionError("the snapshot is missing, and the log lacks whatever the state had before its "
+                                      "first operation", path=self._snapshots.path)
+            self._comparison.had_snapshot = is_lost or found.snapshot is not None
         elif found.snapshot is not None:
             check_loadable(self.machine, found.snapshot)
             restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]

@@ -55,6 +55,7 @@ class SnapshotManager:
         self._every_bytes = every_bytes
         self._disk = disk
         self._capture = capture
+        self.on_stored: Callable[[], None] = lambda: None
         self.due_at_bytes = every_bytes     # the next snapshot is due when the log's marks exceed this
         self._task: asyncio.Task[OpId] | None = None
         self._anchor: Anchor | None = None
@@ -144,6 +145,7 @@ class SnapshotManager:
     async def _store(self, snapshot: StateSnapshot) -> None:
         await to_the_end(write_snapshot, self.path, snapshot, self._disk)
         self.is_stored = True
+        self.on_stored()
         replaced, self.manifest = self.manifest, snapshot.manifest
         self.discard(replaced)
 
