@@ -513,6 +513,11 @@ class Comparison:
         """Return those for which reads and errors would wait, since they have not applied what this member has."""
         return {name for name, peer in self._peers.items() if peer.is_behind}
 
+    def last_error_for(self, peer: str) -> int:
+        """Return the last operation that has failed here if the peer is a learner, or else 0."""
+        is_learner = self._member is not None and peer not in self._member.raft.state.configs.active.voters
+        return max(self._own.indexes, default=0) if is_learner else 0
+
     def why_not_promotable(self, peer: str) -> str | None:
         """Return why the leader must not make this learner a voter yet, or None. It asks once per heartbeat."""
         if self._member is None:

@@ -3,10 +3,13 @@
 O1  A directory may take longer to send and to load than the leader takes for its next two snapshots. So it is pinned,
     with the log behind it, until the peer has caught up. Otherwise the peer would need one snapshot after another.
 O2  A peer that makes no progress loses its pin after PIN_S, so that it cannot fill the leader's disk.
+O3  A learner may be unable to repeat an error whose cause has passed, and would diverge after each copy. So it gets a
+    snapshot from after the last error, if one can be taken.
 """
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
@@ -32,14 +35,15 @@ class CopySender:
         done: called when the peer has the snapshot.
         failed: called with (peer, reason) after a failed attempt, which is then retried.
         start: starts a task that the owner supervises.
+        index_wanted: returns the operation that this peer's snapshot should include (O3), or 0.
         is_log_complete: whether a log from the first operation on is known to have the entire state.
     """
 
     def __init__(self, *, snapshots: SnapshotManager, send: Callable[[str, bytes], Awaitable[None]],
                  progress_of: Callable[[str], Progress | None], done: Callable[[str], None],
                  failed: Callable[[str, str], None], start: Callable[[Coroutine[Any, Any, None]], None],
-                 retry_s: float, is_log_complete: bool = True) -> None:
-        self._is_log_complete = is_log_complete
+                 retry_s: float, index_wanted: Callable[[str], int], is_log_complete: bool = True) -> None:
+        self._index_wanted, self._is_log_complete = index_wanted, is_log_complete
         self._snapshots = snapshots
         self._send = send
         self._progress_of = progress_of
@@ -62,6 +66,9 @@ class CopySender:
     async def _serve(self, peer: str) -> None:
         pin: Pin | None = None
         try:
+            if 0 < self._snapshots.index < self._index_wanted(peer):
+                with contextlib.suppress(Exception):        # It has been logged.
+                    await self._snapshots.take()
             while self._is_wanted(peer):
                 if not self._snapshots.index and self._is_log_complete:
                     await asyncio.sleep(self._retry_s)

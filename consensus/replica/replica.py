@@ -396,7 +396,7 @@ class RaftReplica(ReplicaCalls):
             snapshots=self._snapshots, send=self._transport.copy, progress_of=self._progress_of,
             done=lambda peer: member.driver.feed(CopyDone(peer)),
             failed=self._failures.failed, start=self._spawn, retry_s=self._timing.election_timeout_us / 1e6,
-            is_log_complete=not member.driver.copies_to_new_learners)
+            index_wanted=self._comparison.last_error_for, is_log_complete=not member.driver.copies_to_new_learners)
         return member
 
     def _run(self, member: Member) -> None:
