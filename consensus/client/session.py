@@ -145,7 +145,7 @@ class Session:
         await self._call(self._methods.propose, request, attempts)
         return attempts.index
 
-    async def command(self, address: str, timeout: float | None, *command: Any) -> Any:
+    async def command(self, address: str, timeout: float | None, *command: Any, is_retry: bool = False) -> Any:
         """Send one administrative command to one member, and return its result or raise its error."""
         if self._is_closed:
             raise ReplicaClosed("the client is closed")
@@ -156,9 +156,10 @@ class Session:
             raise NotFound(f"the server at {address} has no member of the group {self._group!r}, or runs a release "
                            "before 0.5.0") from None
         except AuthenticationRefused:
-            if self._tls is not None:
-                await self._refresh_tls()       # for the next command
-            raise
+            if self._tls is None or is_retry:
+                raise
+            await self._refresh_tls()       # Its files may have been renewed.
+            return await self.command(address, timeout, *command, is_retry=True)
         return result_of(decode_response(reply.message)[1])
 
     async def close(self) -> None:

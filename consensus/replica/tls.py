@@ -29,7 +29,7 @@ from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, Wro
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
-from kudu_storage.rpc.negotiation.tls import try_handshake
+from kudu_storage.rpc.negotiation.tls import TlsSession
 from kudu_storage.rpc.options import ServerOptions
 
 MEMBER: Final = "member"
@@ -125,7 +125,7 @@ class Tls:
         serving = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
         calling = self._context(ssl.PROTOCOL_TLS_CLIENT, trusted)
         serving.num_tickets = 0
-        self._verify(trusted)
+        self._verify(TlsSession(calling), TlsSession(serving, server_side=True))
         self._terms.tls = ServerTls(chain[0], serving, is_signed=True, mutual_context=serving)
         self._credentials.set_mutual(calling, self._check_server)
         self._contents, self._certificate = contents, chain[0]
@@ -135,17 +135,18 @@ class Tls:
         self._expires_at: int = first.expires_at
         self._warn_at = first.expires_at - min(WARNING_S, (first.expires_at - first.starts_at) / 4)
 
-    def _verify(self, trusted: tuple[bytes, ...]) -> None:
-        """Check the certificate as a peer with the same CA file would (M3). A client may have a CA of its own."""
-        context = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
-        context.verify_mode = ssl.CERT_NONE
+    def _verify(self, client: TlsSession, server: TlsSession) -> None:
+        """Check both uses of the certificate, as a peer with this CA file would (M3). A client may have its own CA."""
         try:
-            try_handshake(context, trusted)
+            said = client.shake_hands()
+            while said:
+                said = client.shake_hands(server.shake_hands(said))
         except ssl.SSLError as error:
             if self._is_members and self._is_verified and time.time() < self._expires_at:
                 raise InvalidArgument(f"no peer with the CAs in {self._paths[2]} would accept this certificate: "
                                       f"{getattr(error, 'verify_message', error)}", path=self._paths[0],
-                                      advice="a certificate of one of them, followed by its intermediate CAs") from None
+                                      advice="a certificate of one of them for serverAuth and clientAuth, followed by "
+                                             "its intermediate CAs") from None
             self._is_verified = False
         else:
             self._is_verified = True
