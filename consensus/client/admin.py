@@ -191,7 +191,7 @@ class AdminCalls:
                 raise BadFrame(f"the member has sent no data at offset {offset} of its snapshot")
             return bytes(part)
 
-        session, new = self._session(), NewDirectory(path, tablet_id_of(self._group))
+        session, new, token = self._session(), NewDirectory(path, tablet_id_of(self._group)), None
         try:
             await to_the_end(new.create, f"a backup of the group {self._group}", provider)
             async with _limited(timeout) as causes:
@@ -206,10 +206,12 @@ class AdminCalls:
                     part = await read(file_bytes + offset)
                     await to_the_end(new.directories.write, manifest, offset, memoryview(part))
                     offset += len(part)
-            await self._ask_each({"": address}, _STATUS_S, "end_backup", token)
             return await to_the_end(new.finish, snapshot)
         finally:
             await to_the_end(new.discard)
+            if token is not None:       # Each failed attempt would otherwise keep a copy on the member's disk.
+                with contextlib.suppress(KuduStorageError):
+                    await session.command(address, _STATUS_S, "end_backup", token)
 
     async def _transfer(self, to: str | None, causes: list[str]) -> str:
         """A successor must first have applied what is committed now, or writes would wait for its state machine."""

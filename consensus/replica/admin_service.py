@@ -155,7 +155,7 @@ class AdminService:
             raise InvalidArgument(f"the files of member {self._replica.name} are encrypted, so a backup needs a key")
         await self._snapshot()
         if len(self._backups) >= _BACKUPS_MAX:
-            raise RequestDenied(f"the member is sending {_BACKUPS_MAX} backups already", advice="try again later")
+            raise RequestDenied(f"the member is sending {_BACKUPS_MAX} backups already", advice="wait for one to end")
         token, pin = secrets.token_hex(16), await self._replica._snapshots.pin()
         self._backups[token] = pin, asyncio.timeout(_BACKUP_IDLE_S)
         self._replica._spawn(self._hold(token))
