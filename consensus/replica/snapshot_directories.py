@@ -38,6 +38,7 @@ class SnapshotDirectories:
     def __init__(self, path: str, disk: Disk, *, is_plain: bool = False, advice: str = _ADVICE) -> None:
         self._path, self._disk, self._is_plain, self._advice = path, disk, is_plain, advice
         self._parent, self._marker = os.path.dirname(path), f"{path}.loading"
+        self._undeleted: set[str] = set()       # Several threads may delete the same one.
 
     def path_of(self, name: str) -> str:
         return f"{self._path}.{name}"
@@ -160,8 +161,16 @@ class SnapshotDirectories:
 
     # -- removing ------------------------------------------------------------------------------------------------------
     def remove(self, name: str) -> None:
-        """Delete a directory. What cannot be deleted now is left to the next start."""
-        shutil.rmtree(self.path_of(name), ignore_errors=True)
+        """Delete a directory. What cannot be deleted now is left to the next call, or the next start."""
+        for path in self.path_of(name), *self._undeleted.copy():
+            self._undeleted.discard(path)
+            for directory, _, _ in os.walk(path):       # save() may have copied a read-only directory.
+                with contextlib.suppress(OSError):
+                    os.chmod(directory, 0o700)
+            shutil.rmtree(path, ignore_errors=True)
+            with contextlib.suppress(OSError):          # A leader may send a snapshot with this name again.
+                os.rename(path, rest := self.path_of(_new_name()))
+                self._undeleted.add(rest)
 
     def remove_all_but(self, kept: Manifest | None) -> None:
         self._disk.sync_dir(self._parent)       # A power loss must not bring back an older snapshot file.
