@@ -3,7 +3,7 @@ committed config and origin, and is replaced atomically.
 
 M1  A value is durable when its future completes, and the driver does not continue before that (R3).
 M2  There is one write at a time, because the driver waits for each. The loop's thread does not touch the disk.
-M3  A full disk is not a failure: the write is retried every RETRY_S, and the replica is silent until it succeeds.
+M3  A shortage of space or descriptors is no failure: the write is retried every RETRY_S, while the replica is silent.
 M4  A new file gets a fresh incarnation id, and its replica is not admitted (consensus/raft/origin.py).
 M5  As in Kudu, a member is stored as its permanent UUID (consensus/transport/names.py).
 """
@@ -23,6 +23,7 @@ from consensus.transport.configs import config_from, config_to, keep_names
 from consensus.transport.extras import new_origin, origin_of, put_origin
 from consensus.transport.names import Names
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError
 from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
@@ -163,7 +164,7 @@ class MetadataFile:
         return durable
 
     def _try(self, message: pb.ConsensusMetadataPB, durable: Future[None]) -> None:
-        """Write the file, and retry while the disk is full (M3)."""
+        """Write the file, and retry during a shortage (M3)."""
         assert self._loop is not None
         written = in_thread(lambda: write_consensus_metadata(self.path, message, disk=self._disk), loop=self._loop)
         written.add_done_callback(lambda done: self._tried(message, durable, done))
@@ -174,9 +175,9 @@ class MetadataFile:
         error = done.exception()
         if error is None:
             durable.set_result(None)
-        elif self._waits_for_space and isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        elif self._waits_for_space and is_shortage(error):
             assert self._loop is not None
-            _log.warning("failed to write consensus metadata %s; retrying until disk space is available: %s",
+            _log.warning("failed to write consensus metadata %s; retrying until the shortage has passed: %s",
                          self.path, error)
             self._loop.call_later(RETRY_S, self._try, message, durable)
         else:
