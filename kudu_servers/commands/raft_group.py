@@ -4,6 +4,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import json
+import os
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -197,11 +198,19 @@ def restore(backup: str, directory: str, member: str, **keys: Any) -> None:
 
     DIR must be new or empty. An encrypted backup is read with the member's key, unless it is given its own.
     """
+    from pathlib import Path
+
     from consensus.replica.backups import restore_with
     from kudu_storage.common.arguments import directory as checked
+    from kudu_storage.fs.ownership import intended_owner
 
     provider, backup_provider = take_provider(keys), take_provider(keys, "backup_")
     found = restore_with(checked(backup, "BACKUP must be the path of a directory"),
                          checked(directory, "DIR must be the path of a directory"), member, provider, backup_provider)
     click.echo(f"Restored member {member} up to operation {found.last}: {found.path}\n"
                "The group starts once all its members run, each with a directory that was restored from this backup.")
+    instance = Path(found.path, "instance")
+    if not os.geteuid() and (owner := next(filter(None, map(intended_owner, instance.parents)), 0)) \
+            and owner != instance.stat().st_uid:
+        click.echo(f"warning: the files belong to root; unless the member runs as root, run `chown -R {owner} "
+                   f"{found.path}`", err=True)

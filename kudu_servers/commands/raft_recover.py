@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 @click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 @click.option("--dry_run", is_flag=True, help="Print what may be lost, and change nothing.")
 @click.option("--force", is_flag=True,
-              help="Do not ask the other members. Accept one that is diverged, repaired or has a corrupt snapshot.")
+              help="Do not ask the other members. Accept one that is diverged or repaired, or whose snapshot "
+                   "has a corrupt file that DiskStateMachine.save() wrote.")
 @click.option("--group", metavar="NAME", help="Name of the group. Default: the only one in DIR.")
 @click.option("--timeout", type=FractionalSeconds(min=0, min_open=True), default=5, show_default=True,
               metavar="SECONDS", help="Time to wait for the other members.")
