@@ -164,9 +164,9 @@ class SnapshotDirectories:
         """Delete a directory. What cannot be deleted now is left to the next call, or the next start."""
         for path in self.path_of(name), *self._undeleted.copy():
             self._undeleted.discard(path)
-            for directory, _, _ in os.walk(path):       # save() may have copied a read-only directory.
+            for directory, _, _ in () if os.path.islink(path) else os.walk(path):
                 with contextlib.suppress(OSError):
-                    os.chmod(directory, 0o700)
+                    os.chmod(directory, 0o700)          # save() may have copied a read-only directory.
             shutil.rmtree(path, ignore_errors=True)
             with contextlib.suppress(OSError):          # A leader may send a snapshot with this name again.
                 os.rename(path, rest := self.path_of(_new_name()))
