@@ -20,7 +20,8 @@ class Dated(NamedTuple):
 
 
 def dated(name: str, expires_at: int, issuer: Dated | None = None, *alternatives: x509.GeneralName,
-          first_year: int = 1990, curve: type[ec.EllipticCurve] = ec.SECP256R1) -> Dated:
+          first_year: int = 1990, curve: type[ec.EllipticCurve] = ec.SECP256R1,
+          usages: tuple[x509.ObjectIdentifier, ...] = ()) -> Dated:
     """Without an issuer it is that of a CA."""
     key = ec.generate_private_key(curve())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
@@ -28,6 +29,8 @@ def dated(name: str, expires_at: int, issuer: Dated | None = None, *alternatives
                                       datetime(first_year, 1, 1, tzinfo=UTC), datetime.fromtimestamp(expires_at, UTC))
     if alternatives:
         builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), False)
+    if usages:
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), False)
     return Dated(builder.add_extension(x509.BasicConstraints(issuer is None, None), True).sign(
         issuer.key if issuer else key, hashes.SHA256()), key)
 

@@ -10,6 +10,7 @@ import pytest
 from support.replicas.disk_machines import OnSqlite
 from support.replicas.operated_group import InMemory, Operated
 from support.replicas.replica_group import TIMING, Group, Register
+from support.replicas.replica_process import free_addresses
 from support.waiting import in_loop, until
 from support.wal.stored_faults import drop_manifests
 
@@ -454,3 +455,43 @@ async def test_the_copy_that_a_crashed_load_has_left_is_removed_before_the_next_
         await group.stop("a")
         (left := min(tmp_path.glob("a/snapshots/*")).with_suffix("." + "0" * 16)).mkdir()
         assert (await group.start("a", sm=Checking(tmp_path / "empty.db"))).machine.load_count == 1
+
+
+@pytest.mark.parametrize("name", "ab", ids=["the founder, with its entire log", "a later member, with a corrupt log"])
+@in_loop
+async def test_a_member_without_its_state_remembers_that_it_had_a_snapshot(tmp_path, name):
+    group = await founded_on_a_database(tmp_path)
+    for other in "bc":
+        await group.start(other, join=True)
+        await group.replicas["a"].change_config(add={other: group.peers[other]})
+        await until(lambda: len(group.replicas["a"].status().config.voters) == len(group.replicas))
+    await write(group, VALUES)
+    await group.stop(name)
+    shutil.rmtree(tmp_path / name / "snapshots")
+    if name == "b":
+        flip(segments(tmp_path / "b")[0], 5000)
+    with pytest.raises(CorruptionError, match="repair=True"):
+        await group.make(name, sm=OnSqlite(tmp_path / "empty.db"), repair=False).start()
+    repaired = await group.start(name, sm=OnSqlite(tmp_path / "empty.db"))
+    await is_refilled(group)
+    await group.__aexit__()
+    assert repaired.machine.payloads()[:2] == [b"from before", b"x"]
+
+
+@in_loop
+async def test_a_new_member_need_not_repeat_an_error_whose_cause_has_passed(tmp_path):
+    class OverQuota(OnSqlite):
+        def apply(self, op):
+            raise ValueError("over the quota")
+
+    async with Operated(tmp_path, "a", OverQuota) as group:
+        leader = await group.leader()
+        await group.level()
+        await leader.snapshot()
+        with pytest.raises(ValueError, match="quota"):
+            await leader.propose(b"x")
+        group.peers |= free_addresses("b")
+        new = await group.start("b", join=True, sm=OnSqlite(tmp_path / "b.db"))
+        await leader.change_config(add={"b": group.peers["b"]})
+        await until(lambda: new.failure or "b" in leader.status().config.voters)
+        assert new.failure is None and not new.machine.payloads()

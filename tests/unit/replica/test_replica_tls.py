@@ -178,3 +178,21 @@ def test_a_certificates_names_are_its_common_name_its_dns_names_and_its_uris():
     alternatives = [x509.DNSName("db-1.example"), x509.IPAddress(ipaddress.ip_address("10.0.0.1")),
                     x509.RFC822Name("db-2@example"), x509.UniformResourceIdentifier("spiffe://example/db")]
     assert names_of(dated("näme", FAR, CA, *alternatives).der) == ("näme", "db-1.example", "spiffe://example/db")
+
+
+def test_a_member_keeps_its_certificate_if_the_new_one_is_only_for_servers(tmp_path, caplog):
+    (tls := tls_of(tmp_path, "db-a")).check_member()
+    rpc_flags(tmp_path / "db-a.tls", dated("db-a", FAR, CA, usages=(x509.OID_SERVER_AUTH,)), CA)
+    tls.refresh()
+    assert "the earlier TLS files stay in use" in caplog.text and "certificate purpose" in caplog.text
+
+
+@in_loop
+async def test_the_first_command_after_a_renewal_succeeds(tmp_path):
+    tls = tls_of(tmp_path, "app", issuer=OTHER_CA, trusted=[OTHER_CA])
+    async with Secured(tmp_path, "a") as group, consensus.connect(group.peers, tls=tls) as client:
+        await group.leader()
+        with pytest.raises(ServerNotTrusted):
+            await client.astatus()
+        files_of(tmp_path / "app.tls", "app")
+        assert (await client.astatus()).is_healthy
