@@ -356,7 +356,7 @@ class RaftReplica(ReplicaCalls):
             await self._disk_state.resume(found.snapshot, last_index, is_log_empty=found.first_index > last_index)
             stored = await to_the_end(read_stored, outcomes_path(self.folder, self.tablet_id))
             is_lost = found.snapshot is None and stored.had_snapshot and origin.admitted    # A readmission brings one.
-            if is_lost and not self._disk_state.resumed_index:      # repair.E3
+            if is_lost and not self._disk_state.resumed_index:      # replica/repair.E3
                 raise CorruptionError("the snapshot is missing, and the log lacks whatever the state had before its "
                                       "first operation", path=self._snapshots.path)
             self._comparison.had_snapshot = is_lost or found.snapshot is not None
