@@ -18,7 +18,7 @@ from kudu_storage.table.wire_conditions import VERSION_COLUMN
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
-_DISABLE_COMPACTION: Final = "kudu.table.disable_compaction"
+DISABLE_COMPACTION: Final = "kudu.table.disable_compaction"
 
 
 async def change_table(cluster: Cluster, name: str, note: Callable[[TableInfo, TableChanges], None],
@@ -41,10 +41,10 @@ async def set_properties(cluster: Cluster, name: str, deadline: Deadline, **fiel
 
     def fill(request: pb.AlterTableRequestPB) -> Sequence[int]:
         request.MergeFrom(pb.AlterTableRequestPB(**fields))
-        configs, stored = request.new_extra_configs, settable_configs(table).get(_DISABLE_COMPACTION)
-        if configs and stored is not None and _DISABLE_COMPACTION not in configs:
+        configs, stored = request.new_extra_configs, settable_configs(table).get(DISABLE_COMPACTION)
+        if configs and stored is not None and DISABLE_COMPACTION not in configs:
             # Kudu's master would merge in its own spelling, "0" or "1", and then fail to parse it.
-            configs[_DISABLE_COMPACTION] = stored
+            configs[DISABLE_COMPACTION] = stored
         return ()
 
     await cluster.catalog.alter(table, fill, deadline)
@@ -55,7 +55,7 @@ def settable_configs(table: TableInfo) -> dict[str, str]:
 
     The range policy and the version column are left out; see policy_copy.py.
     """
-    return {name: {"0": "false", "1": "true"}.get(value, value) if name == _DISABLE_COMPACTION else value
+    return {name: {"0": "false", "1": "true"}.get(value, value) if name == DISABLE_COMPACTION else value
             for name, value in table.extra_configs.items() if not name.startswith(PREFIX) and name != VERSION_COLUMN}
 
 

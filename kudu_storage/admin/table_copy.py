@@ -14,6 +14,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.alterations import settable_configs
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
 from kudu_storage.admin.policy_copy import carry_policy, carry_version_column
+from kudu_storage.admin.soft_deletion import as_recalled, require_live_target
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -56,6 +57,7 @@ async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, nam
     if found.id == table.id:
         raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                      advice="--dst_table")
+    await require_live_target(target, found, timeout_s)
     require_same_columns(table.schema, found.schema, same_ids=settings.same_ids)
     return found
 
@@ -79,7 +81,7 @@ async def _make(source: Cluster, table: TableInfo, target: Cluster, name: str, s
     await target.catalog.create(
         name, schema, partitions_of(table, tablets, settings.buckets), Deadline(timeout_s),
         num_replicas=settings.num_replicas or table.num_replicas, comment=table.comment,
-        extra_configs=settable_configs(table))
+        extra_configs=settable_configs(await as_recalled(source, table, timeout_s)))
     if dropped:
         made = await target.open_table(name, Deadline(timeout_s))
         changes = TableChanges(OpenTable(made))

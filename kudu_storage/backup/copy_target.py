@@ -5,8 +5,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kudu_storage.admin.soft_deletion import require_live_target
 from kudu_storage.changes.rounds import WHY_DIVERGED
-from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.opid import AppliedPoint
@@ -53,17 +53,7 @@ class TargetCheck:
 
     async def require_not_deleted(self) -> None:
         """Raise KuduNotFound if the table is soft-deleted. Its tablets would accept writes until it is purged."""
-        table = self._table
-        # Masters without soft deletion ignore the filter, and list the table both times.
-        if await self._is_listed(soft_deleted=True) and not await self._is_listed(soft_deleted=False):
-            raise statuses.cluster_error(
-                statuses.NOT_FOUND, f"the target, table {table.name!r}, was soft-deleted",
-                advice=f"`table recall` with its ID, {table.id}, and then this command again; or another --dst_table")
-
-    async def _is_listed(self, *, soft_deleted: bool) -> bool:
-        listed = await self._cluster.catalog.tables(Deadline(self._timeout_s), containing=self._table.name,
-                                                    soft_deleted=soft_deleted)
-        return any(one.id == self._table.id for one in listed)
+        await require_live_target(self._cluster, self._table, self._timeout_s)
 
     def _diverged(self, why: str) -> TargetDiverged:
         return TargetDiverged(f"the target, table {self._table.name!r}, lacks rows that were copied into it: {why}",

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.alterations import settable_configs
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
+from kudu_storage.admin.soft_deletion import as_recalled
 from kudu_storage.admin.table_copy import partitions_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import ADD_DROP_RANGE_PARTITIONS, IMMUTABLE_COLUMN, RANGE_SPECIFIC_HASH_SCHEMA
@@ -58,8 +59,8 @@ async def definition_of(cluster: Cluster, table: TableInfo, timeout_s: float) ->
     """Fetch the current definition of a table. Raises ClusterError."""
     # The tablets come first, because only a later schema has the hash schemas of all their ranges.
     tablets = await tablets_of(cluster.masters, table.id, Deadline(timeout_s))
-    return Definition(await cluster.open_table(table.name, Deadline(timeout_s), table_id=table.id),
-                      {tablet.id: tablet.partition for tablet in tablets})
+    table = await cluster.open_table(table.name, Deadline(timeout_s), table_id=table.id)
+    return Definition(await as_recalled(cluster, table, timeout_s), {tablet.id: tablet.partition for tablet in tablets})
 
 
 async def schema_version_of(cluster: Cluster, table: TableInfo, deadline: Deadline) -> int:
