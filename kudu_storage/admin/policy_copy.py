@@ -2,13 +2,15 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.alterations import set_properties
 from kudu_storage.admin.placement import tablets_of
 from kudu_storage.admin.ranges.planner import Planner
-from kudu_storage.admin.ranges.policy import KEEP, PAUSED, parse_policy, policy_configs
+from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT, parse_policy, policy_configs
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument, KuduNotSupported
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
@@ -45,6 +47,21 @@ async def carry_policy(cluster: Cluster, source: TableInfo, target: TableInfo, t
         _log.warning("the new table drops no ranges, because the range policy of table %r would drop %d of them now or "
                      "within an hour. To resume dropping, set %s to %s with `table set_extra_config`", source.name,
                      len(expired), KEEP, withheld)
+
+
+def longer_retention(source: TableInfo, target: TableInfo) -> dict[str, str]:
+    """Return the properties to set on `target` if its policy would drop ranges that the source's policy keeps."""
+    wanted, now_s = source.extra_configs, time.time()
+    if UNIT not in wanted or _kept_since_s(target.extra_configs, now_s) <= _kept_since_s(wanted, now_s):
+        return {}
+    return {UNIT: wanted[UNIT], KEEP: wanted.get(KEEP, "")}
+
+
+def _kept_since_s(configs: Mapping[str, str], now_s: float) -> float:
+    if KEEP not in configs:
+        return -math.inf
+    periods = parse_policy({UNIT: configs[UNIT]}).periods       # in UTC, since this machine may lack the time zone
+    return periods.start_s(periods.number_at(now_s) - int(configs[KEEP]))
 
 
 async def carry_version_column(cluster: Cluster, source: TableInfo, target: TableInfo, timeout_s: float) -> None:

@@ -12,6 +12,8 @@
      are repeated if a term has begun meanwhile, because the new points would hide that the new leader lacks them.
  F8  A backup can take the place of the first snapshot. Its rows get the source's current columns, as they would from a
      scan at the backup's time, and the stream continues from that time.
+ F9  The target's properties are checked before and after each round. A version column or an active range policy means
+     that it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's.
 """
 from __future__ import annotations
 
@@ -24,8 +26,8 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.admin.policy_copy import carry_policy
-from kudu_storage.admin.ranges.policy import PAUSED, UNIT
+from kudu_storage.admin.policy_copy import carry_policy, longer_retention
+from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT
 from kudu_storage.admin.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.backup.chains import StoredBackup, newest_chain
 from kudu_storage.backup.continuing import backups_of_table, checkpoint_after, require_history
@@ -47,6 +49,7 @@ from kudu_storage.backup.rows import RowCount, write_all
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client.change_stream import refusing_replaced_tablets
 from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, ClusterError, HistoryDiverged, KuduNotFound
 from kudu_storage.fs.object_stores.paths import root_of
@@ -60,6 +63,7 @@ if TYPE_CHECKING:
     from kudu_storage.changes.checkpoints import Bounds
     from kudu_storage.changes.events import Event
     from kudu_storage.client.client import Client
+    from kudu_storage.client.cluster.tables import TableInfo
     from kudu_storage.client.table import Table
 
 # The errors that another attempt would only repeat.
@@ -233,14 +237,23 @@ def _require_no_active_policy(target: Table) -> None:
     if UNIT in configs and configs.get(PAUSED, "").lower() != "true":
         raise statuses.cluster_error(
             statuses.NOT_SUPPORTED, f"table {target.name!r} has an active range policy, but must get its ranges from "
-            "the source", advice=f"`table set_extra_config` with {PAUSED} true")
+            "the source", advice=f"unless it has taken over, `table set_extra_config` with {PAUSED} true")
 
 
 def _require_no_version_column(target: Table) -> None:
     if target.version_column is not None:
         raise statuses.cluster_error(
             statuses.NOT_SUPPORTED, f"table {target.name!r} has a version column, so it would ignore changes of the "
-            "source that do not raise a row's version", advice=f"`table set_extra_config` with {VERSION_COLUMN} ''")
+            "source that do not raise a row's version",
+            advice=f"unless it has taken over, `table set_extra_config` with {VERSION_COLUMN} ''")
+
+
+def _reopened(table: Table, timeout_s: float) -> Table:
+    """Unlike open_table(), this does not wait for an alteration."""
+    async def fetch() -> TableInfo:
+        return await table.client.cluster.open_table(table.name, Deadline(timeout_s), table_id=table.id)
+
+    return table.client.table_from(table.client.run(fetch()))
 
 
 def _has_rows(table: Table) -> bool:
@@ -279,6 +292,7 @@ class _Target:
         if isinstance(event, Checkpoint):
             if self.state.checkpoint is None or event.timestamp != self.state.checkpoint.timestamp:
                 self._require_intact()
+            self._check_properties()
             self._store(replace(self.state, checkpoint=event))
             return
         self._require_own()
@@ -316,6 +330,17 @@ class _Target:
         if not self._is_own:
             self._row.require_own()
         self._is_own = False
+
+    def _check_properties(self) -> None:
+        """F9."""
+        client, target = self._client, _reopened(self._table, self._timeout_s)
+        _require_no_active_policy(target)
+        _require_no_version_column(target)
+        if KEEP in target.info.extra_configs and (
+                configs := longer_retention(_reopened(self._source, self._timeout_s).info, target.info)):
+            client.run(alter(client.cluster, target.info, pb.AlterTableRequestPB(new_extra_configs=configs),
+                             self._timeout_s))
+            _log.warning("the range policy of table %r now keeps ranges as long as that of its source", target.name)
 
     def _store(self, state: CopyState) -> None:
         state = replace(state, target_tablets=self._tablets)
