@@ -39,6 +39,7 @@ class CopySettings:
     num_replicas: int | None = None
     buckets: Sequence[int] = ()
     same_ids: bool = False
+    same_mutability: bool = True
 
 
 async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, name: str, settings: CopySettings,
@@ -58,15 +59,17 @@ async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, nam
         raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                      advice="--dst_table")
     await require_live_target(target, found, timeout_s)
-    require_same_columns(table.schema, found.schema, same_ids=settings.same_ids)
+    require_same_columns(table.schema, found.schema, same_ids=settings.same_ids,
+                         same_mutability=settings.same_mutability)
     return found
 
 
-def require_same_columns(source: Schema, target: Schema, *, same_ids: bool = False) -> None:
+def require_same_columns(source: Schema, target: Schema, *, same_ids: bool = False,
+                         same_mutability: bool = True) -> None:
     """Raise ClusterError unless the columns are alike in all that concerns values."""
     def shown(schema: Schema) -> list[tuple[object, ...]]:
-        return [(c.name, c.type, c.nullable, c.is_key, c.precision, c.scale, c.length, c.immutable, c.auto_incrementing,
-                 c.id if same_ids else None) for c in schema]
+        return [(c.name, c.type, c.nullable, c.is_key, c.precision, c.scale, c.length, c.auto_incrementing,
+                 c.immutable and same_mutability, c.id if same_ids else None) for c in schema]
 
     if shown(source) != shown(target):
         texts = (schema_text(schema, column_text) for schema in (target, source))

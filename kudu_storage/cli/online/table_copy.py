@@ -67,8 +67,9 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
     if any(not part.isdecimal() for part in buckets):
         raise click.BadParameter(f"{create_table_hash_bucket_nums!r} is not a comma-separated list of integers",
                                  param_hint="--create_table_hash_bucket_nums")
+    # A standby has no immutable columns, and insert_ignore copies it back without changing a row.
     settings = CopySettings(create_table, max(create_table_replication_factor, 0) or None,
-                            [int(part) for part in buckets], strict_column_id)
+                            [int(part) for part in buckets], strict_column_id, write_type != "insert_ignore")
     if keys.are_given and from_backup is None:
         raise click.UsageError("a key needs --from_backup")
     if follow:
@@ -97,7 +98,17 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
 
         reading, written = source.run(begin())
         if write_type:
+            _warn_of_existing_rows(written, write_type)
             _copy_rows(source, reading, target, written, write_type, connection, bytes_a_second, quiet=quiet)
+
+
+def _warn_of_existing_rows(table: TableInfo, kind: str) -> None:
+    if kind == "insert_ignore" and table.given_key_count < table.schema.key_column_count:
+        click.echo(f"warning: table {table.name!r} has a non-unique key, so any rows that it has already are inserted "
+                   "again", err=True)
+    elif kind.startswith("upsert") and table.version_column is not None:
+        click.echo(f"warning: table {table.name!r} has the version column {table.version_column!r}, so any rows that "
+                   "it has already are replaced only by greater versions", err=True)
 
 
 def _copy_rows(source: Connected, reading: TableReading, target: Connected, table: TableInfo, kind: str,
@@ -111,7 +122,7 @@ def _copy_rows(source: Connected, reading: TableReading, target: Connected, tabl
     from kudu_storage.client.arrow_writes import write_frame
     from kudu_storage.client.cluster import statuses
     from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
-    from kudu_storage.errors import KuduStorageError, KuduTimedOut
+    from kudu_storage.errors import KuduStorageError, KuduTimedOut, RowExists
 
     line, rows, began = RowProgress(reading.table.name, quiet=quiet), 0, time.monotonic()
 
@@ -131,7 +142,8 @@ def _copy_rows(source: Connected, reading: TableReading, target: Connected, tabl
         if report.refused:
             failure = statuses.cluster_error(
                 statuses.IO_ERROR, f"{report.refused} rows were rejected; the first: {report.errors[0]}",
-                advice="--write_type=upsert or insert_ignore, for rows that already exist")
+                advice="--write_type=upsert or insert_ignore, for rows that already exist"
+                if isinstance(report.errors[0], RowExists) else None)
     except KuduStorageError as error:
         failure = stream.error if isinstance(stream.error, KuduStorageError) else error
         if isinstance(stream.error, KuduTimedOut) and reading.spec.read_mode == AT_SNAPSHOT:
