@@ -39,7 +39,8 @@ async def destination_of(cluster: Cluster, table: TableInfo, op: RowOp, timeout_
         return WriteReport(batch.count - len(uncovered), len(uncovered), tuple(refused_rows(table, batch, refused, op)))
 
     limits = await _limits(cluster, tablets, min(timeout_s, _FLAG_TIMEOUT_S_MAX))
-    return TrialTarget(op, min(limits[_CELL_FLAG], CLIENT_CELL_BYTES_MAX), check, limits[_KEY_FLAG])
+    return TrialTarget(op, min(limits[_CELL_FLAG], CLIENT_CELL_BYTES_MAX), check, limits[_KEY_FLAG],
+                       table.version_column)
 
 
 async def _limits(cluster: Cluster, tablets: TabletMap, timeout_s: float) -> dict[str, int]:

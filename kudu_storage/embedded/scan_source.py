@@ -91,7 +91,8 @@ class TabletCatalog:
         writer = self._tablet._backend.writer()
         limits = writer.rows.limits if isinstance(writer, SoleLeader) else \
             TabletSettings.of(cast("GuestLeader", writer).rows.link.arguments).limits
-        return TrialTarget(op, limits.cell_bytes, key_bytes_max=limits.key_bytes)
+        return TrialTarget(op, limits.cell_bytes, key_bytes_max=limits.key_bytes,
+                           version_column=self._tablet._backend.version_column)
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
         from kudu_storage.embedded.sql_ddl import run_ddl

@@ -4,6 +4,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Final
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
@@ -18,6 +19,8 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport, error_of_row
 
 _BATCH_BYTES: Final = MIB
+_INDIRECT_CELL_BYTES: Final = 16
+_NO_VERSION: Final = "an upsert must have a value for the version column"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +36,7 @@ class TrialTarget:
     cell_bytes_max: int = CELL_BYTES_DEFAULT_MAX
     check: Callable[[RowBatch, int], WriteReport] = lambda batch, error_limit: WriteReport(batch.count)
     key_bytes_max: int = ENCODED_KEY_BYTES_MAX
+    version_column: str | None = None
 
 
 def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
@@ -45,6 +49,7 @@ def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
     stream, total, more = ArrowRows(data, empty, int(op)), WriteReport(0), True
     wide_bytes = _least_bytes_with_long_key(table, op, destination.key_bytes_max)
     step_bytes = _BATCH_BYTES if wide_bytes is None else wide_bytes // 2 + 1
+    version = table.find(destination.version_column) if op.is_upsert and destination.version_column else None
     while more:
         batch, misfit, wide = empty.empty_copy(), None, array("q")
         try:
@@ -56,9 +61,10 @@ def try_stream(data: Any, table: Schema, op: RowOp, destination: TrialTarget,
         except InvalidArgument as error:
             misfit = error
         part = destination.check(batch, error_limit - len(total.errors))
-        long = tuple(_long_keys(batch, wide, destination)) if wide else ()
-        yield (total := WriteReport(total.rows + part.rows - len(long), total.refused + part.refused + len(long),
-                                    (total.errors + part.errors + long)[:error_limit]))
+        unversioned = set() if version is None else set(_rows_without(batch, version))
+        bad = tuple(_invalid_rows(batch, wide, unversioned, destination)) if wide or unversioned else ()
+        yield (total := WriteReport(total.rows + part.rows - len(bad), total.refused + part.refused + len(bad),
+                                    (total.errors + part.errors + bad)[:error_limit]))
         if misfit is not None:
             raise misfit
 
@@ -73,9 +79,31 @@ def _least_bytes_with_long_key(table: Schema, op: RowOp, key_bytes_max: int) -> 
     return max(1, (key_bytes_max - fixed_bytes) // (2 if any(column.type.is_binary for column in columns[:-1]) else 1))
 
 
-def _long_keys(batch: RowBatch, positions: array[int], destination: TrialTarget) -> Iterator[RowError]:
-    """Yield an error for each of these rows that is rejected only because its key is too long."""
-    schema = batch.client_schema
+def _rows_without(batch: RowBatch, column: int) -> Iterator[int]:
+    """Yield the positions of the rows in which a column is unset or NULL. It reads only their bitmaps (row_codec)."""
+    schema, (count, rows, _) = batch.client_schema, batch.encoded()
+    bitmap_bytes = (len(schema) + 7) // 8
+    header_bytes = 1 + bitmap_bytes * (2 if any(one.nullable for one in schema) else 1)
+    widths = [_INDIRECT_CELL_BYTES if one.type.is_binary else one.type.width_bytes for one in schema]
+
+    @cache
+    def shape(header: bytes) -> tuple[int, int]:
+        present = int.from_bytes(header[1:1 + bitmap_bytes], "little") \
+            & ~int.from_bytes(header[1 + bitmap_bytes:], "little")
+        return present >> column & 1, sum(width for place, width in enumerate(widths) if present >> place & 1)
+
+    offset = 0
+    for position in range(count):
+        has_value, cell_bytes = shape(rows[offset:offset + header_bytes])
+        offset += header_bytes + cell_bytes
+        if not has_value:
+            yield position
+
+
+def _invalid_rows(batch: RowBatch, wide: array[int], unversioned: set[int],
+                  destination: TrialTarget) -> Iterator[RowError]:
+    """Yield an error for each of these rows that is rejected only for a long key or a missing version."""
+    schema, positions = batch.client_schema, array("q", sorted(unversioned.union(wide)))
     given_count = sum(not column.auto_incrementing for column in schema.key_columns)
     takes_all = Router(given_count, (), [(b"", b"", (), (0,))])
 
@@ -87,7 +115,9 @@ def _long_keys(batch: RowBatch, positions: array[int], destination: TrialTarget)
     for position, operation in zip(positions, operations, strict=True):
         key = operation.key_cells(schema)
         size_bytes = len(encode_key(schema, key, bytes_max=None))
-        if size_bytes > destination.key_bytes_max and \
+        is_long = size_bytes > destination.key_bytes_max
+        if (is_long or position in unversioned) and \
                 not destination.check(batch.restored(1, *encoded(array("q", [position]))), 0).refused:
             yield error_of_row(schema, RowInvalid.code, operation.op.name.lower(), key[:given_count],
-                               f"the encoded key has {size_bytes} bytes, but the limit is {destination.key_bytes_max}")
+                               f"the encoded key has {size_bytes} bytes, but the limit is {destination.key_bytes_max}"
+                               if is_long else _NO_VERSION)

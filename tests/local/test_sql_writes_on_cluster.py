@@ -203,3 +203,11 @@ def test_a_long_key_fails_the_check_and_counts_once_outside_of_all_ranges(client
         client.sql("insert into u values ('a'), (repeat('x', 16385)), (repeat('z', 16385))", writable=True,
                    check_first=True)
     assert (caught.value.count, client.table("u").count()) == (2, 0)
+
+
+def test_an_upsert_without_a_version_fails_the_check(client: kudu.Client) -> None:
+    client.sql("create table u (k int primary key, v int not null default 1) "
+               "tblproperties ('kudu_storage.version_column' = 'v')", writable=True)
+    with pytest.raises(RowErrors, match="version column"):
+        client.sql("upsert into u (k) values (1), (2)", writable=True, dry_run=True)
+    assert client.sql("upsert into u values (1, 1), (2, 2)", writable=True, check_first=True).fetchall() == [(2,)]

@@ -122,3 +122,16 @@ def test_only_new_keys_are_checked_against_the_tablets_own_limit(tmp_path, share
             write("insert into t values ('a'), (repeat('x', 20001))")
     with Tablet.open(tmp_path / "t", shared=shared) as tablet:
         assert write("delete from t") == [(1,)]
+
+
+@pytest.mark.parametrize("options", [{}, *CHECKS])
+def test_upserts_without_a_version_are_predicted_exactly(tmp_path, options):
+    schema = schema_of({"k": "int32 key", **dict.fromkeys("abcdefg", "string"), "v": "int64", "z": "decimal(20, 2)"})
+    with Tablet.create(tmp_path / "t", schema, table_name="t", version_column="v", durability="os") as tablet:
+        for rows, keys in (("(k, b, v, z) values (1, 'x', 1, 1), (2, null, null, 1), (3, null, 1, null), "
+                            "(4, '', null, null)", [2, 4]), ("(k) values (5)", [5])):
+            with pytest.raises(RowErrors, match="version column") as caught:
+                tablet.sql(f"upsert into t {rows}", writable=True, **options)
+            assert [error.key["k"] for error in caught.value.errors] == keys
+        assert tablet.count() == (0 if options else 2)
+        assert tablet.sql("insert into t (k) values (6)", writable=True, **options).fetchall() == [(1,)]
