@@ -65,7 +65,7 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
     ranges = {tablet.partition.range_bounds for tablet in table.tablets}
     servers = leader.tasks.candidates()
     plan = await in_thread(tables.alter, before, ranges, message, limits_of(leader.flags), len(servers), _now(),
-                           leader.cache_s, table.newest_label)
+                           leader.cache_s, table.newest_label, _defers_policy(leader, table))
     if plan.tablets or message.HasField("num_replicas"):
         _check_machines(leader, plan.table.num_replicas, servers, "alter")
     if message.new_extra_configs.get(VERSION_COLUMN):
@@ -79,6 +79,15 @@ async def alter_table(leader: Leader, message: pb.AlterTableRequestPB, response:
     response.table_id = table.id
     _log.info("user %r altered %s: version %d, %d tablets added, %d dropped", user, table, plan.table.version,
               len(plan.tablets), len(dropped))
+
+
+def _defers_policy(leader: Leader, table: Table) -> bool:
+    """Ranges that cannot start would make the table unavailable, and a change such as a longer `keep` cannot wait."""
+    try:
+        check_tablets_can_start(leader, table.entry.num_replicas, "add a range")
+    except MasterRefusal:
+        return bool(leader.flags["catalog_manager_check_ts_count_for_alter_table"])
+    return False
 
 
 def _may_hold_back(leader: Leader, message: pb.CreateTableRequestPB | pb.AlterTableRequestPB) -> bool:

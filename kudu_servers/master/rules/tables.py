@@ -83,8 +83,12 @@ def create(request: pb.CreateTableRequestPB, user: str, limits: Limits, server_c
 
 
 def alter(before: pb.SysTablesEntryPB, ranges: Collection[tuple[bytes, bytes]], request: pb.AlterTableRequestPB,
-          limits: Limits, server_count: int, now: int, cache_s: float = 0, label: str | None = None) -> Plan:
-    """Validate an AlterTable request and return its plan. `ranges` are the table's current bounds."""
+          limits: Limits, server_count: int, now: int, cache_s: float = 0, label: str | None = None,
+          defers_policy: bool = False) -> Plan:
+    """Validate an AlterTable request and return its plan. `ranges` are the table's current bounds.
+
+    With `defers_policy`, the ranges that a changed range policy needs are left to its background task.
+    """
     _check_kinds(request)
     table, schema = copy_of(before), Schema.from_pb(before.schema)
     column_steps = [step for step in request.alter_schema_steps if step.type in schemas.COLUMN_STEPS]
@@ -95,7 +99,7 @@ def alter(before: pb.SysTablesEntryPB, ranges: Collection[tuple[bytes, bytes]], 
     _set_texts(table, _given(request, "new_table_owner"), _given(request, "new_table_comment"), limits)
     changes = _range_changes(PartitionSchema.from_pb(before.partition_schema, schema), ranges, request)
     missing = set_policy(table, request.new_extra_configs, changes.rules, changes.bounds, now, cache_s)
-    changes.take_bounds(missing, (), label)
+    changes.take_bounds([] if defers_policy else missing, (), label)
     _set_layout(table, replace(changes.rules, schema=new_schema), next_id)
     if request.HasField("num_replicas"):
         _check_replicas(request.num_replicas, limits, server_count, "alter")

@@ -6,7 +6,7 @@ import threading
 import pytest
 from support.commands import succeeds
 from support.servers.ranged_tables import create_ranged, keys_of, write_keys
-from support.servers.timed_tables import create_timed, row_days, write_days
+from support.servers.timed_tables import change_policy, create_timed, row_days, write_days
 from support.waiting import wait_until
 
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -123,4 +123,14 @@ def test_a_policy_adds_no_range_while_most_disks_are_full(cluster, client):
     wait_until(lambda: "disk space" in (page_of(cluster, table)["range_policy"].get("error") or ""), "the refusal")
     assert row_days(table) == [day]
     reserve(cluster, cluster.tservers[:2], 0)
+    until_ranges(client, span(day, day + 2))
+
+
+def test_a_policy_is_changed_while_its_ranges_cannot_start(cluster, client):
+    day = skip_days(0.5)
+    write_days(create_timed(client, replicas=3, unit="day", ahead=1), day)
+    lose_a_server(cluster)
+    change_policy(client, ahead=2)
+    assert row_days(client.table("t")) == [day]
+    cluster.restore()
     until_ranges(client, span(day, day + 2))
