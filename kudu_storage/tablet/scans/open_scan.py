@@ -148,7 +148,7 @@ class OpenScan:
 
     def _key_at(self, block: ColumnBlock, row: int, places: Sequence[int]) -> bytes:
         cells = block.cells(row)
-        return encode_key(self.columns, [cells[place] or b"" for place in places])
+        return encode_key(self.columns, [cells[place] or b"" for place in places], bytes_max=None)
 
     def _key_number(self, number: int) -> bytes | None:
         """Return the encoded key of the scan's `number`th row. Continues from the previous call's row if possible."""
