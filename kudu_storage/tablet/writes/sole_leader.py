@@ -4,7 +4,7 @@ The rows themselves are in `TabletRows`.
 
 T1  The OpId and the timestamp are assigned together under `_order`, so their orders agree.
 T2  Operations are applied once acknowledged, in OpId order, by the first thread that waits for one of them or a later
-    one (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it.
+    one (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it, except as in T12.
 T4  A timestamp handed out for reading is below those of all later operations, even if the tablet is reopened after the
     machine's clock went back: the sink persists it.
 T5  If a logged operation cannot be applied, the tablet fails. Only reopening it establishes its state.
@@ -15,6 +15,8 @@ T10 Each step is atomic with respect to signals: it runs in an `uninterrupted` b
     those blocks, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
 T11 A write with conditions, or to a table with a version column, is decided under `_order` (resolver.py). It is lost
     if an operation that it was decided on is lost for lack of space.
+T12 An invalid row is reported only after its COMMIT is synced. Recovery does not know this process's size limits, so it
+    would apply a row that has exceeded them.
 
 Lock order: rows.applying, the superblock's lock, _order. May not touch: files, or the log except through LogSink.
 """
@@ -49,6 +51,7 @@ from kudu_storage.errors import (
     LogBackpressure,
     LogPoisoned,
     NoSpace,
+    RowInvalid,
     SchemaMismatch,
     TabletClosed,
     TabletFailed,
@@ -471,6 +474,9 @@ class SoleLeader:
             raise rows.failure from error
         rows.note_applied(operation.timestamp, operation.op_id.index)
         self._sink.commit(commit)
+        if operation.failed_count and any(failure.code == RowInvalid.code for failure in operation.failures):
+            with contextlib.suppress(KuduStorageError):     # The operation is applied, and the next one gets the error.
+                self._sink.sync()       # T12
 
     # -- schema changes (T9) -------------------------------------------------------------------------------------------
     @property
