@@ -38,6 +38,7 @@ ENCODING_AUTO, ENCODING_PLAIN, ENCODING_PREFIX = "auto", "plain", "prefix"
 ENCODING_BIT_SHUFFLE, ENCODING_RLE, ENCODING_DICT = "bitshuffle", "rle", "dict"
 COMPRESSION_DEFAULT, COMPRESSION_NONE = "default", "none"
 COMPRESSION_SNAPPY, COMPRESSION_LZ4, COMPRESSION_ZLIB = "snappy", "lz4", "zlib"
+_TYPES_BY_NAME = {**TYPES, "timestamp": TYPES["unixtime_micros"]}
 
 
 class ColumnSpec:
@@ -60,7 +61,7 @@ class ColumnSpec:
 
     def type(self, type_: KuduType | str) -> ColumnSpec:
         """Set the column's type, as a type constant such as `int64` or as its name."""
-        found = TYPES.get(type_.lower()) if isinstance(type_, str) else type_
+        found = _TYPES_BY_NAME.get(type_.lower()) if isinstance(type_, str) else type_
         if not isinstance(found, KuduType):
             raise InvalidArgument(f"column {self._name!r}: unknown type {type_!r}", advice=", ".join(TYPES))
         self._type = found

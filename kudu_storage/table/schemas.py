@@ -76,8 +76,7 @@ def column_specs(columns: Mapping[str, Any], keys: Sequence[str],
                                   advice='"int64 key", "string", "varchar(20) not null", "decimal(9, 2)"')
         size, scale = (None if digits is None else int(digits) for digits in found.group(2, 3))
         length, precision = (size, None) if found[1] == "varchar" else (None, size)
-        kind = "unixtime_micros" if found[1] == "timestamp" else found[1]
-        builder.add_column(name, kind, nullable=found[4] is None and name not in keys, length=length,
+        builder.add_column(name, found[1], nullable=found[4] is None and name not in keys, length=length,
                            precision=precision, scale=scale,
                            default=None if name in keys or found[4] == "key" else defaults.get(name))
         if found[4] == "key":

@@ -33,3 +33,10 @@ def test_a_transaction_refuses_a_predicate_for_a_former_type(tmp_path):
         table.add_missing_columns({"price": "double"})
         with table.transaction() as t, pytest.raises(InvalidArgument, match="was built for type int64"):
             t.scan(cheap)
+
+
+def test_an_added_column_can_have_the_type_timestamp(tmp_path):
+    with Tablet.create(tmp_path, schema_of(COLUMNS)) as table:
+        (alterer := table.new_table_alterer()).add_column("due", "timestamp")
+        _, seen, due = alterer.alter().schema.columns
+        assert due.type == seen.type
