@@ -19,6 +19,7 @@ from kudu_storage.common import arguments
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogLocked, MissingKey
 from kudu_storage.fs.files.encryption import encrypted
+from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.server_keys import DirectoryKey, read_wrapped_key
 from kudu_storage.fs.files.staged_directory import StagedDirectory, is_vacant, staging_path
@@ -49,11 +50,21 @@ class Destination:
             raise InvalidArgument(f"the path holds a backup of {what}", path=self.path, advice=ELSEWHERE)
         self._require_unused(self.previous)
 
+    def _foreign_names(self) -> Iterator[str]:
+        """Yield what others have put into the previous backup. Its own subdirectories hold only files and logs."""
+        for entry in sorted(Path(self.path).iterdir()):
+            if entry.name.startswith(".kudu"):
+                continue
+            if not self._is_own(entry.name):
+                yield entry.name
+            elif os.path.isdir(entry):
+                yield from (f"{entry.name}/{inner.name}" for inner in sorted(entry.iterdir()) if os.path.isdir(inner)
+                            and not inner.name.startswith(".kudu") and not is_tablet_id(inner.name.partition(".")[0]))
+
     def _require_unused(self, previous: Manifest) -> None:
-        for name in sorted(os.listdir(self.path)):
-            if not name.startswith(".kudu") and not self._is_own(name):
-                raise InvalidArgument(f"the previous backup's directory also holds {name!r}, which would be lost",
-                                      path=self.path, advice="move that elsewhere, or use another path")
+        for name in self._foreign_names():
+            raise InvalidArgument(f"the previous backup's directory also holds {name!r}, which would be lost",
+                                  path=self.path, advice="move that elsewhere, or use another path")
         for name, end in previous.logs.items():
             try:
                 is_written = was_written(os.path.normpath(os.path.join(self.path, name)), end,
