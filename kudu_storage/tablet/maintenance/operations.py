@@ -39,6 +39,7 @@ from kudu_storage._native.cfile.reader import set_thread_caching
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
 from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage.common.limits import KIB, SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import (
     CalledWithin,
     DirectoryFailed,
@@ -50,6 +51,7 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
+from kudu_storage.protos import pb
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import altered_config
@@ -80,6 +82,7 @@ from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, OutputRowSe
 from kudu_storage.tablet.writes.sole_leader import Alteration, SoleLeader
 
 MERGES_MAX: Final = 100     # in one call; each lowers what the next can gain
+_SCHEMA_BYTES_MAX: Final = SEGMENT_HEADER_BYTES_MAX - 4 * KIB       # Each segment's header holds the schema.
 
 
 @dataclass(frozen=True, slots=True)
@@ -317,6 +320,10 @@ class Maintenance:
         """Return the alterer's schema change, or None if it changes nothing. Raises InvalidArgument."""
         view = self._rows.view
         schema = alterer.schema(view.schema, self._metadata.next_column_id)
+        schema.to_pb(message := pb.SchemaPB())
+        if (size_bytes := message.ByteSize()) > _SCHEMA_BYTES_MAX:
+            raise InvalidArgument(f"the schema would have {size_bytes} bytes, but the limit is {_SCHEMA_BYTES_MAX}",
+                                  advice="smaller defaults")
         name = alterer.table_name if alterer.table_name != self._metadata.table_name else None
         config = altered_config(self.extra_config, schema, alterer._version_columns)
         if schema == view.schema and name is None and config is None:

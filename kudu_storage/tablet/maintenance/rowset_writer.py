@@ -163,7 +163,8 @@ def column_writer(transaction: BlockTransaction, column: ColumnSchema, *, only_k
         StoreSink(block), column.type, nullable=column.nullable, encoding=column.encoding,
         compression=column.compression, value_index=only_key, key_metadata=only_key,
         block_bytes=chosen_bytes or (_KEY_BLOCK_BYTES if only_key else sizes.block_bytes),
-        dictionary_bytes=chosen_bytes or sizes.dictionary_bytes, zone_rows=pruning.ZONE_ROWS)
+        dictionary_bytes=0 if chosen_bytes else sizes.dictionary_bytes,     # With 0, it gets the size of a block.
+        zone_rows=pruning.ZONE_ROWS)
 
 
 class RowSetWriter:

@@ -40,3 +40,21 @@ def test_an_added_column_can_have_the_type_timestamp(tmp_path):
         (alterer := table.new_table_alterer()).add_column("due", "timestamp")
         _, seen, due = alterer.alter().schema.columns
         assert due.type == seen.type
+
+
+def test_a_schema_that_fits_no_segment_header_is_refused_before_it_is_logged(tmp_path):
+    with Tablet.create(tmp_path, schema_of(COLUMNS)) as table:
+        alterer = table.new_table_alterer()
+        for number in range(64):
+            alterer.add_column(f"image{number}", "binary", default=bytes(65_536))
+        with pytest.raises(InvalidArgument, match="smaller defaults"):
+            alterer.alter()
+        table.insert({"id": 1})
+
+
+def test_a_string_column_with_a_tiny_block_size_is_flushed(tmp_path):
+    with Tablet.create(tmp_path, schema_of(COLUMNS)) as table:
+        (alterer := table.new_table_alterer()).add_column("name", "string", block_size=4)
+        alterer.alter().insert({"id": 1, "name": "Ada"})
+        table.flush()
+        assert table.get(1)["name"] == "Ada"
