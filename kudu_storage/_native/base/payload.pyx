@@ -89,4 +89,5 @@ cpdef list payload_list(object payloads):
     except TypeError:
         raise WrongType(f"a batch must be a list of payloads, not {type(payloads).__name__}",
                         advice="append() takes one payload") from None
-    return list(items)
+    # A generator may fill one buffer again for each item.
+    return [payload_bytes(item) for item in items]

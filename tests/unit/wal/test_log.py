@@ -274,3 +274,14 @@ def test_the_cache_is_bounded_and_may_have_holes() -> None:
     cache.evict(100)
     assert len(cache) == 0
     cache.check()
+
+
+def test_an_iterator_may_yield_one_buffer_again_and_again(tmp_path: Path) -> None:
+    def refilled(buffer):
+        for byte in b"abc":
+            buffer[0] = byte
+            yield buffer
+
+    with Log.open(tmp_path, create=True) as log:
+        log.append_many(refilled(bytearray(1))).wait()
+        assert list(log.payloads()) == [b"a", b"b", b"c"]
