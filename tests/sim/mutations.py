@@ -277,7 +277,7 @@ LOG = [
              "            if False:\n", "", "tests/unit/wal/test_log_replaced.py tests/unit/wal/test_log_replacing.py", "stack"),
     Mutation("wal/core.K8", "a log whose directory was replaced preallocates a segment in the new one", _AHEAD, "_temporary_name(core, name) if is_own_directory(core) else -ESTALE", "_temporary_name(core, name)", "",
              "tests/unit/wal/test_log_directory.py", ""),
-    Mutation("truncation", "the deletion of a segment is not durable", "kudu_storage/wal/log_truncation.py", "                disk.unlink(file.path)\n                    disk.sync_dir(directory)\n",
+    Mutation("truncation", "the deletion of a segment is not durable", "kudu_storage/wal/log_truncation.py", "                disk.unlink(file.path)\n                disk.sync_dir(directory)\n",
              "                disk.unlink(file.path)\n", "", "tests/crash/test_log_crash.py tests/crash/test_log_recovery.py", ""),
     Mutation("truncation", "a shortened segment is not durable", "kudu_storage/wal/segment_rewrite.py", "temporary=temporary)", "temporary=temporary, durable=False)", "",
              "tests/crash/test_log_crash.py", ""),
