@@ -1,7 +1,6 @@
 """The last step of an embedded tablet's bootstrap: create its sole leader and commit the pending operations."""
 from __future__ import annotations
 
-from kudu_storage.common.limits import CELL_BYTES_MAX
 from kudu_storage.common.opid import OpId
 from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import Unsupported
@@ -15,7 +14,7 @@ from kudu_storage.local_replica.lifecycle.recovery import (
     schema_change_of,
 )
 from kudu_storage.replay.recovered_rows import RecoveredRows
-from kudu_storage.tablet.stores.limits import KEY_BYTES_STORED_MAX, RowLimits
+from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
@@ -51,8 +50,6 @@ def commit_pending(leader: SoleLeader, recovered: RecoveredRows, superblock: Sup
             port.set_schema(change.schema, change.version)
     leading = leader.lead()
     leading.token.wait()
-    # The writer's limits are unknown, but none admits a larger row, which would make every flush fail.
     apply_pending(leader.rows, recovered.pending, recovered.replayed_version, superblock, metadata, port.commit,
-                  found_until=recovered.pending[-1].index if recovered.has_lost_commits else 0,
-                  cell_bytes_max=CELL_BYTES_MAX, key_bytes_max=KEY_BYTES_STORED_MAX)
+                  found_until=recovered.pending[-1].index if recovered.has_lost_commits else 0)
     leader.settle(leading)

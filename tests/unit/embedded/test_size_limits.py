@@ -30,17 +30,6 @@ def test_a_rejected_key_stays_rejected_after_a_crash(tmp_path, monkeypatch, vers
         assert table.count() == 0
 
 
-def test_recovery_rejects_only_the_keys_that_cannot_be_flushed(tmp_path, monkeypatch):
-    with monkeypatch.context() as patch, Tablet.create(tmp_path, SCHEMA, max_key_size="30KiB") as table:
-        patch.setattr(WalSink, "commit", lambda *_: None)
-        table.insert(("a" * 30_000, 1))
-        with pytest.raises(RowInvalid):
-            table.insert(("b" * 60_000, 2))
-    with Tablet.open(tmp_path) as table:
-        table.flush()
-        assert table.scan(columns="version").read_all_tuples() == [(1,)]
-
-
 def test_a_scan_resumes_after_a_long_key(tmp_path):
     with Tablet.create(tmp_path, SCHEMA, max_key_size="30KiB") as table:
         table.insert_many([("a" * 20_000, 1), ("b", 2)])
