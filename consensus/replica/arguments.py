@@ -36,13 +36,12 @@ def payloads_of(payloads: Iterable[Any]) -> list[bytes]:
         raise WrongType(f"payloads must be a list of bytes, not {_kind(payloads)}",
                         advice="use propose() for a single payload")
     try:
-        found = list(payloads)
+        # An iterator may fill one buffer again for each payload, so each is copied at once.
+        return [payload if type(payload) is bytes else payload_of(payload) for payload in payloads]
     except TypeError:
         if hasattr(payloads, "__iter__"):
-            raise                               # of the caller's iterator
+            raise                               # of a payload, or of the caller's iterator
         raise WrongType(f"payloads must be a list of bytes, not {_kind(payloads)}") from None
-    # If all are bytes, no Python code runs per payload.
-    return found if set(map(type, found)) <= {bytes} else [payload_of(payload) for payload in found]
 
 
 def check_group(group: Any) -> None:

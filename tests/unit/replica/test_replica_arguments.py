@@ -58,6 +58,8 @@ def test_a_single_payload_is_refused_as_a_list_of_payloads(payloads: Any) -> Non
 
 def test_payloads_may_come_from_any_iterable() -> None:
     assert payloads_of(word for word in (b"a", bytearray(b"b"))) == [b"a", b"b"]
+    reused = bytearray()
+    assert payloads_of(reused.append(byte) or reused for byte in b"ab") == [b"a", b"ab"]
     given = [b"a"]
     assert payloads_of(given) == [b"a"] and payloads_of(given) is not given
 
