@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import errno
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.wal.writer import LogWriter
@@ -20,7 +21,7 @@ def sync_log(directory: str, writer: LogWriter, disk: Disk) -> None:
     manifest = read_log_manifest(directory)
     is_current = not writer.awaits_recovery     # Otherwise the writer's end may be of an earlier epoch.
     end = Position(*writer.written_end)
-    try:
+    with syncing_segments(directory, writer, disk):
         for file in list_segments(directory):
             try:
                 sync_file(file.path, disk)
@@ -28,14 +29,27 @@ def sync_log(directory: str, writer: LogWriter, disk: Disk) -> None:
                 if error.errno != errno.ENOENT:     # Another process of a shared log may have removed it.
                     raise
         disk.sync_dir(directory)
+    if is_current and not writer.awaits_recovery:
+        with suppress(KuduStorageError), open_segment(os.path.join(directory, segment_name(end.sequence))) as last:
+            end = end._replace(writer_id=writer_id_of(last.header))
+        record_sync(directory, manifest, end, disk)
+
+
+@contextmanager
+def syncing_segments(directory: str, writer: LogWriter, disk: Disk) -> Iterator[None]:
+    """Poison the log and raise if a sync has failed, in this block or earlier (W2).
+
+    Linux reports a failed writeback to no descriptor that is opened after the first report. So a later sync proves
+    nothing, and whoever gets that report records it in the manifest, even a backup in another process.
+    """
+    try:
+        yield
     except DiskError as error:
         if error.errno == errno.EIO:
             record_failed_sync(directory, disk)
             writer.poison(errno.EIO)
         raise
-    if writer.is_poisoned:      # A sync that follows a failed one proves nothing.
+    if (manifest := read_log_manifest(directory)) is not None and manifest.has_failed_sync:
+        writer.poison(errno.EIO)
+    if writer.is_poisoned:
         raise writer.poisoned()
-    if is_current and not writer.awaits_recovery:
-        with suppress(KuduStorageError), open_segment(os.path.join(directory, segment_name(end.sequence))) as last:
-            end = end._replace(writer_id=writer_id_of(last.header))
-        record_sync(directory, manifest, end, disk)

@@ -100,7 +100,9 @@ def read_log_manifest(directory: str | os.PathLike[str], name: str = MANIFEST_NA
 
 def recorded_consumers(directory: str) -> set[str]:
     """Return the consumers that the manifest names (M5). Raises DiskError for lack of descriptors."""
-    data = _read(_path(directory), _RECORDS_BYTES, _NAMES_BYTES_MAX)
+    data = _read(_path(directory), _RECORDS_BYTES, _FILE_BYTES)
+    if len(data) == _FILE_BYTES:
+        data = _read(_path(directory), _RECORDS_BYTES, _NAMES_BYTES_MAX)
     size, checksum = _NAMES_HEAD.unpack_from(data.ljust(_NAMES_HEAD.size, b"\0"))
     names = data[_NAMES_HEAD.size:_NAMES_HEAD.size + size]
     return set(names.decode(errors="replace").split()) if crc32c(names) == checksum else set()
@@ -201,7 +203,7 @@ def record_sync(directory: str, before: LogManifest | None, end: Position, disk:
 
 
 def record_failed_sync(directory: str, disk: Disk) -> None:
-    """Tell the next recovery to write all unsynced segments again, and not only the last one. Never raises."""
+    """Fail later syncs, and tell the next recovery to write all unsynced segments again. Never raises."""
     with contextlib.suppress(DiskError):
         if (manifest := read_log_manifest(directory)) is not None:
             _write(directory, _record(manifest.epoch, Position()), _Slot.FAILED_SYNC, disk)

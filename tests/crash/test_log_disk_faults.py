@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import itertools
+import os
 import random
 import shutil
 from pathlib import Path
@@ -11,12 +12,16 @@ from pathlib import Path
 import pytest
 from support.effort import tries
 from support.files.crash_disk import CrashedDirectory, Fate, each_state
+from support.waiting import wait_until
 from support.wal.stored_faults import FAULTS, inject
 
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import DiskError, KuduStorageError, LogPoisoned
 from kudu_storage.protos import pb
+from kudu_storage.wal.archive import log_archive
+from kudu_storage.wal.backup.plain_log import back_up_log
+from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.tools.verify import verify
 
@@ -115,3 +120,40 @@ def test_an_interrupted_truncation_brings_back_no_replaced_entry(tmp_path: Path)
 
     for count in range(before, len(disk)):
         each_state(CrashedDirectory(tmp_path, disk.calls()[:count]), iter([Fate("new", "kept")]), check)
+
+
+@pytest.mark.parametrize("finder", ["backup", "archive"])
+def test_a_failed_writeback_counts_whoever_syncs_the_segment_first(tmp_path: Path, monkeypatch, finder: str) -> None:
+    """Linux reports it to no descriptor that is opened afterwards."""
+    disk, path, payloads = RecordingDisk(), tmp_path / "log", [random.Random(seed).randbytes(6000) for seed in range(8)]
+
+    def fail_to_sync(*_: object) -> None:
+        disk.fail("sync", 1, errno.EIO)
+        sync_file(str(path / "wal-000000001"), disk)
+
+    def fail_behind_the_writer(*_: object) -> None:
+        wait_until(lambda: log.last.index == len(payloads))
+        fail_to_sync()
+
+    with monkeypatch.context() as patch, contextlib.suppress(LogPoisoned), \
+            Log.open(path, create=True, disk=disk, durability="os", segment_size="16KiB",
+                     archive=tmp_path / "archive" if finder == "archive" else None) as log:
+        patch.setattr(log_archive, "sync_file", fail_behind_the_writer)
+        patch.setattr(os, "fdatasync", fail_to_sync)
+        for payload in payloads:
+            log.append(payload).wait()
+        if finder == "archive":
+            wait_until(lambda: log.writer.is_poisoned)
+        else:
+            with pytest.raises(DiskError):
+                back_up_log(str(path), tmp_path / "backup")
+        with pytest.raises((DiskError, LogPoisoned)):
+            log.sync()
+    with Log.open(path, disk=disk, durability="os") as log:
+        log.sync()
+
+    def check(root: Path, *_: object) -> None:
+        with Log.open(root / "log") as log:
+            assert contents(log) == payloads
+
+    each_state(CrashedDirectory(tmp_path, disk.calls(), {"log/": b""}, evicts=True), iter([Fate("new", "kept")]), check)

@@ -16,7 +16,6 @@ import _thread
 import atexit
 import contextlib
 import copy
-import errno
 import functools
 import math
 import os
@@ -54,6 +53,7 @@ from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.archive_record import ArchiveRecord
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
+from kudu_storage.wal.log_sync import syncing_segments
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 from kudu_storage.wal.retention import ArchiveFacts
 
@@ -442,18 +442,14 @@ class LogArchive(ArchivePort):
             yield segment
 
     def _make_durable(self, segment: Segment) -> None:
-        """A2. A failed sync poisons the log (W2), because the next one would succeed without the data."""
+        """Sync a segment before it is archived (A2)."""
         if self._is_synced:
             return
         if self._writer.is_poisoned:
             raise self._writer.poisoned()
-        try:
+        with syncing_segments(self._directory.path, self._writer, self._directory.disk):
             sync_file(segment.path, self._directory.disk)
             self._directory.disk.sync_dir(self._directory.path)
-        except DiskError as error:
-            if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOENT):
-                self._writer.poison(error.errno or errno.EIO)
-            raise
 
     def _set_archived(self, generation: int, sequence: int, *, is_stored: bool = True) -> None:
         """`is_stored` says whether the timeline is known to have that segment."""

@@ -21,7 +21,7 @@ from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import directory_id, read_truncations
 from kudu_storage.wal.log_inspection import surveyed
-from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest, read_log_manifest
+from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest, read_log_manifest, record_failed_sync
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.report import error_class
@@ -64,14 +64,23 @@ class LogCopy:
                 except NotFound as error:
                     raise SourceChanged from error
                 if segment.sequence >= synced_sequence:
-                    _sync_source(segment.fd, segment.path)
+                    self._sync_source(log, segment.fd, segment.path)
                 self._stage(name, PinnedSegment(segment, pinned.end_offset))
             pinned.segment.close()      # This frees the space of a segment that log GC has removed.
         directory_fd = os.open(log.directory, os.O_RDONLY)
         try:
-            _sync_source(directory_fd, log.directory)
+            self._sync_source(log, directory_fd, log.directory)
         finally:
             os.close(directory_fd)
+
+    def _sync_source(self, log: PinnedLog, fd: int, path: str) -> None:
+        """A power loss must not leave a backup ahead of its log, whose later segments would then not continue it."""
+        try:
+            os.fdatasync(fd)
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.EROFS):      # A read-only file system has nothing to sync.
+                record_failed_sync(log.directory, self._destination.staged.disk)    # See log_sync.syncing_segments().
+                raise disk_error("cannot sync the log that is backed up", error, path) from error
 
     def _stage(self, name: str, pinned: PinnedSegment) -> None:
         if pinned.segment.cipher is not None and self._destination.key is None:
@@ -187,15 +196,6 @@ class LogCopy:
                                 offset=check.end.offset, advice="back up again")
         self._transfer.advance(pinned.length)
         self.entry_bytes += check.tally.data_bytes
-
-
-def _sync_source(fd: int, path: str) -> None:
-    """A power loss must not leave a backup ahead of its log, whose later segments would then not continue it."""
-    try:
-        os.fdatasync(fd)
-    except OSError as error:
-        if error.errno not in (errno.EINVAL, errno.EROFS):      # A read-only file system has nothing to sync.
-            raise disk_error("cannot sync the log that is backed up", error, path) from error
 
 
 def _reader_of(segment: Segment) -> Reader:
