@@ -4,7 +4,7 @@ from __future__ import annotations
 from dataclasses import field
 
 from kudu_storage.common.structs import struct
-from kudu_storage.errors import KuduStorageError
+from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.instance import read_instance
@@ -37,30 +37,36 @@ class ReplicaMetadata:
         return len(owners) == 1 and [peer.uuid for peer in self.consensus.voters] == owners
 
 
-def load_metadata(files: TabletFiles) -> ReplicaMetadata:
-    """Read the existing files. One that is unreadable or unexpectedly missing becomes a problem, not an exception."""
+def load_metadata(files: TabletFiles, *, raises_disk_errors: bool = False) -> ReplicaMetadata:
+    """Read the existing files. One that is corrupt, unreadable or unexpectedly missing becomes a problem."""
     found = ReplicaMetadata()
+
+    def note(error: KuduStorageError, what: str) -> None:
+        if raises_disk_errors and isinstance(error, DiskError):
+            raise error
+        found.problems.append(_problem(error, what))
+
     # Beside one tablet's bare log directory nothing else is expected.
     expected = files.superblock_path is not None or files.cmeta_path is not None
     if files.superblock_path is not None:
         try:
             found.superblock = read_superblock(files.superblock_path)
         except KuduStorageError as error:
-            found.problems.append(_problem(error, "tablet metadata"))
+            note(error, "tablet metadata")
     elif expected:
         found.problems.append(_missing("tablet metadata (superblock)"))
     if files.cmeta_path is not None:
         try:
             found.consensus = read_consensus_metadata(files.cmeta_path)
         except KuduStorageError as error:
-            found.problems.append(_problem(error, "consensus metadata"))
+            note(error, "consensus metadata")
     elif expected:
         found.problems.append(_missing("consensus metadata"))
     if files.instance_path is not None:
         try:
             found.uuid = read_instance(files.instance_path).uuid
         except KuduStorageError as error:
-            found.problems.append(_problem(error, "instance file"))
+            note(error, "instance file")
     return found
 
 

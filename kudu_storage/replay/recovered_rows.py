@@ -126,7 +126,7 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
     Raises the error of the first problem that intact, unmodified files cannot have, and Unsupported if a multi-row
     transaction is unfinished.
     """
-    metadata = load_metadata(files)
+    metadata = load_metadata(files, raises_disk_errors=True)
     report = begin_report(files, metadata)
     with find_log(files.log_dir) as log:
         report.take_log(log.passed_over, log.problems)

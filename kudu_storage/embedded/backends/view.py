@@ -182,7 +182,7 @@ def _read(roots: ServerRoots, files: TabletFiles, path: Path, found: FileIdentit
           history_seconds: int | None, check: Callable[[], None], shared: SharedBlocks | None,
           committed: OpId | None) -> FixedRows:
     """Raises _Replaced, by `check`, where the files do not belong together."""
-    metadata = load_metadata(files)
+    metadata = load_metadata(files, raises_disk_errors=True)
     superblock = metadata.superblock
     if superblock is not None:
         check_ready(superblock, path)

@@ -12,7 +12,7 @@ from support.models.tablet_model import Model, check_rows, model_schema
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.errors import InvalidArgument, NoSpace, RowErrors, TabletClosed
+from kudu_storage.errors import DiskError, InvalidArgument, NoSpace, RowErrors, TabletClosed
 from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance import operations
@@ -501,3 +501,14 @@ def test_a_flush_writes_the_delta_stores_for_which_the_disk_has_room(tablet: Tab
         tablet.flush()
     assert [flushed.disk.flushing is None for flushed in tablet._backend.rows.view.flushed] == [True, False]
     assert [row[0] for row in rows_of(tablet) if row[2] == -1] == [0, 10, 11]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_an_io_error_in_the_metadata_is_no_corruption(tmp_path: Path, monkeypatch, read_only: bool) -> None:
+    def fail(path: Path) -> None:
+        raise DiskError("cannot read the file: Input/output error", path=str(path))
+
+    Tablet.create(tmp_path / "t", numbers()).close()
+    monkeypatch.setattr("kudu_storage.replay.metadata.read_superblock", fail)
+    with pytest.raises(DiskError):
+        Tablet.open(tmp_path / "t", read_only=read_only)
