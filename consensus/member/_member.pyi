@@ -9,7 +9,7 @@ from consensus.member.rounds import Call, Rounds, Timeouts
 from consensus.raft.state import State
 
 class MemberBase:
-    """The per-batch part of a Member. A subclass sets `driver` and `_reads`, and provides not_leader()."""
+    """The per-batch part of a Member. A subclass sets `driver`, `port` and `_reads`, and provides not_leader()."""
 
     driver: Driver
     watcher: BatchWatcher | None

@@ -2,10 +2,10 @@
 
     ReplicaBase.submit -> MemberBase.admit -> the driver -> ApplierBase.commit -> MemberBase.deliver_results
 
-Hooks that the subclass provides: not_leader(). It also sets `driver` and `_reads`.
+Hooks that the subclass provides: not_leader(). It also sets `driver`, `port` and `_reads`.
 Runs on one loop's thread and opens nothing.
 """
-cdef Py_ssize_t OPERATIONS_MAX = 5_000_000      # With their headers, more would not fit into one batch of the log.
+cdef Py_ssize_t FITTING_COUNT = 4_000_000      # So many operations fit into one batch of the log, whatever their ids.
 
 
 @cython.embedsignature(False)
@@ -35,8 +35,8 @@ cdef class MemberBase:
             raise self.not_leader()
         if size_bytes > self._payload_bytes_max:
             raise InvalidArgument(f"the proposal has {size_bytes} bytes; the limit is {self._payload_bytes_max}")
-        if len(payloads) > OPERATIONS_MAX:
-            raise InvalidArgument(f"the proposal has {len(payloads)} operations; the limit is {OPERATIONS_MAX}")
+        if len(payloads) > FITTING_COUNT:
+            self.port.require_fit(len(payloads), size_bytes, self._state.term)
         cdef int64_t waiting = self.marks.total_bytes - self._committed_bytes + <int64_t> self.driver.unstepped_bytes
         if waiting + size_bytes > self.uncommitted_bytes_max:
             raise ProposalsFull(f"too many proposals are in flight: {waiting} bytes are not yet committed",

@@ -30,14 +30,15 @@ from kudu_storage._native.messages.consensus_ops import prepare_ops
 from kudu_storage._native.wal.operations import look
 from kudu_storage._native.wal.writer import Append
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.errors import KuduStorageError
+from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.log_batches import RUN_BYTES, RUN_LAST, NativeRun, entry_bytes
+from kudu_storage.wal.log_batches import RUN_BYTES, RUN_LAST, NativeRun, entry_bytes, payload_count_max
 
 _KINDS: Final = {int(kind): kind for kind in Kind}
 # The OperationType of a leader's own operations.
 _OP_TYPES: Final = {Kind.NO_OP: 1, Kind.CONFIG: 5}
+_QUEUED_COUNT: Final = 1 << 27      # more operations than wait to be appended
 _replicate_pb = pb.ReplicateMsg
 
 
@@ -74,6 +75,11 @@ class ReplicaLog(ReplicaLogBase):
             self._fd = -1
 
     # -- appending -----------------------------------------------------------------------------------------------------
+    def require_fit(self, count: int, size_bytes: int, term: int) -> None:
+        """Raise InvalidArgument unless one batch holds so many payloads, even behind other proposals."""
+        if count > (limit := payload_count_max(size_bytes, term, self._writer.next_index + _QUEUED_COUNT)):
+            raise InvalidArgument(f"the proposal has {count} operations; the limit is {limit}")
+
     def _append_own(self, run: Run, timestamp: int) -> Append:
         """Append this leader's own NO_OP or CONFIG operation."""
         message = _replicate_pb(timestamp=timestamp, op_type=_OP_TYPES[run.kind])

@@ -185,6 +185,9 @@ class Comparison:
             self._is_open = False
             await self._try_to_store()
 
+    def record_snapshot(self) -> None:
+        self.had_snapshot = self._is_on_disk
+
     async def store(self) -> None:
         """Raises DiskError."""
         async with self._file_lock:

@@ -229,7 +229,7 @@ class RaftReplica(ReplicaCalls):
         self._stalls = StallWatch(me, self._trail.note)
         self._comparison = Comparison(me, outcomes_path(self.folder, self.tablet_id), self._disk, Versions(me, sm),
                                       self, self._trail.note, is_on_disk=self._disk_state is not None)
-        self._snapshots.on_stored = partial(setattr, self._comparison, "had_snapshot", self._disk_state is not None)
+        self._snapshots.on_stored = self._comparison.record_snapshot
         self._has_versions = self._comparison.versions.is_checked
         self._executor: object = None       # held from start() until the files are closed
         self.threadsafe = ThreadsafeCalls(self, lambda: getattr(self, "_loop", None))

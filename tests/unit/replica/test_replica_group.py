@@ -245,7 +245,7 @@ def test_invalid_proposals_are_refused_before_any_effect(tmp_path: Path, monkeyp
             with pytest.raises(InvalidArgument, match="the limit is"):
                 await leader.propose(bytes(PAYLOAD_BYTES_MAX + 1))
             with pytest.raises(InvalidArgument, match="operations; the limit is"):
-                await leader.propose_many([b""] * 5_000_001)
+                await leader.propose_many([b""] * 9_000_000)
             assert await leader.propose_many([]) == []
             await group.level()
             last = leader.status().last
