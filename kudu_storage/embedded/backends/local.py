@@ -126,10 +126,10 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
     # -- expiry and scrub ----------------------------------------------------------------------------------------------
     def expire_rows(self, timeout: float | None) -> int:
         self.rows.require_usable()
-        if (expiry := self._expiry) is None:
+        if self._expiry is None:
             raise InvalidArgument("the tablet was opened without ttl", advice='Tablet.open(..., ttl=("seen", "30d"))')
         require_no_transaction(self.tablet_id)
-        return sum(expiry.run_pass(timeout))
+        return sum(self._expiry.run_pass(timeout))
 
     def expire_by(self, ttl: Ttl, column_id: int | None = None) -> int:
         """Begin to expire rows, unless that has begun. Returns the column's id, which overrides its name if given."""
@@ -150,11 +150,6 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
                                   f"{tuple(ttl)}", path=self.path,
                                   advice="the same ttl, or close the tablet in all processes first")
         return column_id
-
-    def forget_ttl(self) -> None:
-        """Undo expire_by(). A background pass ends after its current batch."""
-        self._end_expiry()
-        self._expiry = self._expiry_thread = None
 
     def _end_expiry(self) -> None:
         if (thread := getattr(self, "_expiry_thread", None)) is not None:
@@ -204,7 +199,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
             "data_dirs": self.maintenance.data_dirs(),
             "rows": self.rows.counts(), "anchors": self._anchors(), "log": self.log.stats(),
             "block_cache": self.maintenance.cache_stats(), "maintenance": self._maintenance_stats(),
-            **({} if (expiry := self._expiry) is None else {"ttl": expiry.stats()}),
+            **({} if self._expiry is None else {"ttl": self._expiry.stats()}),
             **({} if (scrub := self.log._backend.writable().scrub) is None else {"scrub": scrub.stats()}),
         }
 

@@ -26,7 +26,6 @@ class GuestServer:
     def __init__(self, connection: UnixConnection, owner: GuestHost) -> None:
         self.connection = connection
         self.service: OwnerService | None = None
-        self.admitted: Arguments = {}
         self.is_own = False     # The guest is the link that holds the ownership.
         self.in_flight: dict[int, GuestRequest] = {}
         self._owner = owner
@@ -101,9 +100,9 @@ class GuestServer:
             raise Unsupported("another process shares the directory with an incompatible release of kudu-storage",
                               advice="stop the processes of the other release first")
         kind, arguments, self.is_own = greeting
-        self.service, self.admitted = self._owner.attach(kind, arguments)
+        self.service, pinned = self._owner.attach(kind, arguments)
         self.service.welcome(self.connection)
-        return self.admitted
+        return pinned
 
     def _finish(self, waiting: list[tuple[int, Any]]) -> None:
         responses = []

@@ -100,7 +100,7 @@ class DirectoryOwner:
             try:
                 return service, service.admit(arguments)
             except BaseException:
-                self._detach(service, {})
+                self._detach(service)
                 raise
 
     def listen(self) -> None:
@@ -156,9 +156,8 @@ class DirectoryOwner:
             start_thread(release)
         return service
 
-    def _detach(self, service: OwnerService, admitted: Arguments) -> None:
+    def _detach(self, service: OwnerService) -> None:
         with self._mutex:
-            service.note_left(admitted)
             self._users[service] -= 1
             if not self._users[service]:
                 del self._users[service]
@@ -240,7 +239,7 @@ class DirectoryOwner:
             finally:
                 self._guests.discard(guest)
                 if guest.service is not None:
-                    self._detach(guest.service, guest.admitted)
+                    self._detach(guest.service)
 
         self._guests.add(guest)
         try:

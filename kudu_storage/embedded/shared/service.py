@@ -109,9 +109,6 @@ class OwnerService:
         """Raise unless this is what a process asks for. Returns the arguments with which it asks a later owner."""
         raise NotImplementedError
 
-    def note_left(self, admitted: Arguments) -> None:
-        """End what only this guest has asked for, given the result of its admit(). The two never run at once."""
-
     def close(self, left_by: str | None = None) -> None:
         """`left_by` is the name of the exception that ended the `with` block."""
         raise NotImplementedError

@@ -78,7 +78,6 @@ class TabletService(LogService):
         super().__init__(tablet.tablet_id, tablet.log)
         self.tablet = tablet
         self._guests_anchor: Anchor | None = None
-        self._ttl_user_count = 0
         self._empty_batch = functools.lru_cache(FORMER_SCHEMAS_MAX)(_empty_batch)
 
     @classmethod
@@ -136,14 +135,7 @@ class TabletService(LogService):
         if (ttl := Ttl.of(arguments.get("ttl"))) is not None:       # It comes last, so that a refusal deletes no rows.
             # Later owners get the column's id, because it may be renamed or dropped by then.
             kept["ttl_column_id"] = self.tablet.expire_by(ttl, arguments.get("ttl_column_id"))
-            self._ttl_user_count += 1
         return {**kept, "tablet_id": self.key, "table_name": None, "create": None}
-
-    def note_left(self, admitted: Arguments) -> None:
-        if admitted.get("ttl") is not None:
-            self._ttl_user_count -= 1
-            if not self._ttl_user_count:
-                self.tablet.forget_ttl()
 
     def close(self, left_by: str | None = None) -> None:
         self.tablet.close(left_by)

@@ -273,15 +273,3 @@ def test_an_idle_tablet_returns_the_space(tmp_path, monkeypatch, kept_count, mai
     with Tablet.open(tmp_path, ttl=TTL, maintenance=maintenance) as tablet:
         wait_until(has_shrunk)
         assert tablet.count() == kept_count
-
-
-def test_expiry_ends_with_the_last_process_that_asked_for_it(tmp_path):
-    with Tablet.create(tmp_path, SCHEMA, shared=True) as owner:
-        with Tablet.open(tmp_path, shared=True, ttl=TTL):
-            Tablet.open(tmp_path, shared=True, ttl=TTL).close()
-            Tablet.open(tmp_path, shared=True).close()
-            assert "ttl" in owner.stats()
-        wait_until(lambda: "ttl" not in owner.stats())
-        owner.insert_arrow(pa.concat_tables([rows([1], days_ago(31)), rows([2], days_ago(99))]))
-        with Tablet.open(tmp_path, shared=True, ttl=("seen", "60d")):
-            wait_until(lambda: ids(owner) == [1])
