@@ -41,7 +41,8 @@ CONTAINER_PREALLOCATE_BYTES: Final = 256 * KIB
 # Column files. Kudu refuses headers and footers above 64 KiB (cfile_reader.cc) and, by default, compressed blocks that
 # expand above 16 MiB (--max_cfile_block_size); blocks are 256 KiB unless told otherwise and may overrun by one value.
 CFILE_FOOTER_BYTES_MAX: Final = 64 * KIB
-CFILE_BLOCK_BYTES_MAX: Final = 64 * MIB
+# One value of a delta file can hold all cells of a row, so this is far above the limits of a cell and of a write.
+CFILE_BLOCK_BYTES_MAX: Final = 1024 * MIB
 # Row numbers in a column file are 32-bit.
 CFILE_ROWS_MAX: Final = 2**32 - 1
 # Nodes hold at least two entries, so a deeper index than this would need more blocks than a file has rows.
