@@ -756,7 +756,8 @@ class RowError(TabletError):
         operation: The type of the operation, such as "insert" or "update".
         key: The row's primary key by column name, or None if the key is incomplete.
         reason: Why the operation was rejected.
-        key_text: The key as the message shows it. `key` has dates and times as numbers since 1970.
+        key_text: The key as text, of which the message shows only the ends if it is long. `key` has dates and times as
+            numbers since 1970.
     """
 
     kind = "row"
@@ -768,8 +769,8 @@ class RowError(TabletError):
         self.key = key
         self.key_text = key_text or str(key)
         self.reason = reason
-        super().__init__(f"{operation} of row {self.key_text}: {reason}" if key is not None
-                         else f"{operation}: {reason}")
+        shown = self.key_text if len(self.key_text) <= 500 else f"{self.key_text[:200]}...{self.key_text[-200:]}"
+        super().__init__(f"{operation} of row {shown}: {reason}" if key is not None else f"{operation}: {reason}")
 
     @property
     def message(self) -> str:
