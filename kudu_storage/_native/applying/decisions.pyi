@@ -17,11 +17,12 @@ class Decision:
         read: CellReader.read() at a snapshot.
         pending: The rows that writes after that snapshot have changed, by encoded key.
         limits: The tablet's RowLimits.
+        rejects_oversized: Rows above the limits are failures too, instead of being left to the applier.
     """
 
     def __init__(self, projection: Projection, read: Callable[[bytes, int], list[Any] | None],
                  pending: dict[bytes, PendingRow], limits: Any, version_column_id: int | None,
-                 is_atomic: bool) -> None: ...
+                 is_atomic: bool, rejects_oversized: bool = False) -> None: ...
     @property
     def rows(self) -> bytes:
         """The plain operations to log with the write's indirect data. An aborted write has none."""

@@ -41,12 +41,14 @@ cdef class Decision:
     cdef DecodedRow* row
     cdef int32_t version_column     # -1 if there is none
     cdef bint is_atomic
+    cdef bint rejects_oversized
     cdef uint32_t cell_bytes_max
     cdef size_t key_bytes_max
     cdef size_t current_bytes
 
     def __cinit__(self, Projection projection not None, read, dict pending not None, limits, version_column_id,
-                  bint is_atomic):
+                  bint is_atomic, bint rejects_oversized=False):
+        self.rejects_oversized = rejects_oversized
         self.projection, self.read, self.pending, self.is_atomic = projection, read, pending, is_atomic
         self.info = &projection.layout.info
         self.cell_bytes_max, self.key_bytes_max = limits.cell_bytes, limits.key_bytes
@@ -168,6 +170,8 @@ cdef class Decision:
         cdef list cells = None
         if condition is not None and row.op != ROW_UPDATE and (row.op != ROW_DELETE or condition.increments):
             raise BadFormat(f"row operation {number} is of a type that cannot have this condition")
+        if self.rejects_oversized and verdict in (VERDICT_CELL_TOO_LARGE, VERDICT_KEY_TOO_LONG):
+            return failed_row(number, verdict, key)
         if verdict == VERDICT_NOTHING:
             found = self.changed.get(key) or self.pending.get(key)
             cells = self.read(key, version) if found is None else (<PendingRow?> found).cells

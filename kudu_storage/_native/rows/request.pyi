@@ -34,6 +34,10 @@ class RowBatch:
         """Return the number of operations, and the two byte strings of their RowOperationsPB."""
     def restored(self, count: int, rows: bytes, indirect_data: bytes) -> RowBatch:
         """Return a new batch with what encoded() gave for a batch of the same columns."""
+    def unfit_rows(self, cell_bytes_max: int, key_bytes_max: int, required_column: int = -1) -> list[int]:
+        """Return the positions of the operations that have a larger cell, that may insert a longer encoded key, or in
+        which the required column is unset or NULL. Raises BadFormat.
+        """
     def replicate(self, tablet_id: bytes, schema: bytes, term: int, index: int, timestamp: int) -> bytes:
         """A kudu.consensus.ReplicateMsg with all operations. `schema`: the client's SchemaPB, serialised."""
     def append_to(self, log: LogWriter, tablet_id: bytes, schema: bytes, term: int, index: int,

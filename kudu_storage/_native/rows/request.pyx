@@ -61,6 +61,41 @@ cdef inline bint _may_be_unreadable(object value) except -1:
     return False
 
 
+cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, size_t key_bytes_max,
+                           int32_t required_column) except -1:
+    """Step over one operation. The bytes are checked, because those of restored() come from another process."""
+    cdef Slice head, cell
+    cdef uint64_t[2] place      # the offset and size of a byte string
+    cdef size_t key_bytes = 0, at
+    cdef uint32_t width
+    cdef int32_t i
+    cdef bint is_unfit = False
+    if not read_slice(rows, 1 + batch.bitmap_bytes * (2 if batch.has_nullable else 1), &head):
+        raise BadFormat("a row operation is truncated")
+    for i in range(batch.column_count):
+        width = batch.columns[i].width
+        if i < batch.key_count:
+            key_bytes += width      # An auto-incrementing column counts although it is unset.
+        if not bit_is_set(head.data + 1, i) or (batch.has_nullable and bit_is_set(head.data + 1 + batch.bitmap_bytes, i)):
+            is_unfit |= i == required_column
+            continue
+        if not read_slice(rows, width if width else <uint32_t> SLICE_BYTES, &cell):
+            raise BadFormat("a row operation is truncated")
+        if width:
+            continue
+        memcpy(place, cell.data, SLICE_BYTES)
+        if place[0] > batch.indirect.size or place[1] > batch.indirect.size - place[0]:
+            raise BadFormat("a cell of a row operation lies outside the indirect data")
+        is_unfit |= place[1] > cell_bytes_max
+        if i < batch.key_count:
+            key_bytes += place[1]
+        if i < batch.key_count - 1:     # The encoding escapes each zero byte, and adds a separator.
+            key_bytes += 2
+            for at in range(place[1]):
+                key_bytes += batch.indirect.data[place[0] + at] == 0
+    return is_unfit or (key_bytes > key_bytes_max and head.data[0] in _INSERTS)
+
+
 cdef object _COPIED = object()      # in place of a schema: empty_copy() describes the columns
 
 
@@ -259,6 +294,19 @@ cdef class RowBatch:
             raise MemoryError()
         batch.count = count
         return batch
+
+    def unfit_rows(self, size_t cell_bytes_max, size_t key_bytes_max, int32_t required_column=-1):
+        cdef Cursor rows = cursor_of(self.rows.data, self.rows.size)
+        cdef list found = []
+        cdef int64_t position
+        # A key's encoding at most doubles a byte string, and no fixed cell is wider than a slice.
+        if required_column < 0 and self.indirect.size <= cell_bytes_max \
+                and 2 * self.indirect.size + SLICE_BYTES * self.key_count <= key_bytes_max:
+            return found
+        for position in range(self.count):
+            if _is_unfit(self, &rows, cell_bytes_max, key_bytes_max, required_column):
+                found.append(position)
+        return found
 
     # -- the message -----------------------------------------------------------------------------------------------
     cdef Write _measured(self, bytes tablet_id, bytes schema, int64_t term, int64_t index, uint64_t timestamp) noexcept:

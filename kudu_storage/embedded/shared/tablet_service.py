@@ -254,7 +254,8 @@ class TabletService(LogService):
                   timestamp: int) -> tuple[list[FailedRow], dict[int, Cells]]:
         """Find what an earlier owner has decided, from the rows as they were just before its write."""
         leader = self.tablet.leader
-        if not batch.conditions and not (failures and leader.version_column_id is not None):
+        if not batch.conditions and not (
+                failures and (leader.version_column_id is not None or leader.has_oversized_rows(batch))):
             return failures, {}
         try:
             decision = leader.decide_again(batch, timestamp)

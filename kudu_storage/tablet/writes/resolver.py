@@ -79,11 +79,12 @@ class Resolver:
 
     def decide(self, rows: _Bytes, indirect: _Bytes, projection: Projection, conditions: Conditions | None = None, *,
                version_column_id: int | None = None, atomic: bool = False, waits: bool = True, auto_counter: int = 0,
-               at: int | None = None) -> Decision:
+               at: int | None = None, rejects_oversized: bool = False) -> Decision:
         """Decide a write. That has no effect until it is noted.
 
         Args:
             at: The timestamp with which the write was logged, to find the same verdicts again.
+            rejects_oversized: Do not leave the rows above the size limits to the applier (sole_leader.T12).
 
         Raises:
             BlockingIOError: Without `waits`, a file has to be read, or there are many rows.
@@ -110,7 +111,7 @@ class Resolver:
             earlier.resolve(write.rows, write.indirect, None, write.auto_counter)
             self._add(self._plain.popleft().stamp, earlier)
         decision = Decision(projection, read, self._overlay if at is None else {}, tablet.limits, version_column_id,
-                            atomic)
+                            atomic, rejects_oversized)
         decision.resolve(rows, indirect, conditions, auto_counter)
         return decision
 

@@ -4,7 +4,7 @@ The rows themselves are in `TabletRows`.
 
 T1  The OpId and the timestamp are assigned together under `_order`, so their orders agree.
 T2  Operations are applied once acknowledged, in OpId order, by the first thread that waits for one of them or a later
-    one (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it, except as in T12.
+    one (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it.
 T4  A timestamp handed out for reading is below those of all later operations, even if the tablet is reopened after the
     machine's clock went back: the sink persists it.
 T5  If a logged operation cannot be applied, the tablet fails. Only reopening it establishes its state.
@@ -15,8 +15,8 @@ T10 Each step is atomic with respect to signals: it runs in an `uninterrupted` b
     those blocks, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
 T11 A write with conditions, or to a table with a version column, is decided under `_order` (resolver.py). It is lost
     if an operation that it was decided on is lost for lack of space.
-T12 An invalid row is reported only after its COMMIT is synced. Recovery does not know this process's size limits, so it
-    would apply a row that has exceeded them.
+T12 A write with a row above the size limits is decided too, so that row is logged as one that every replay rejects. No
+    file records the limits, and recovery must apply the larger rows that another writer has acknowledged.
 
 Lock order: rows.applying, the superblock's lock, _order. May not touch: files, or the log except through LogSink.
 """
@@ -51,7 +51,6 @@ from kudu_storage.errors import (
     LogBackpressure,
     LogPoisoned,
     NoSpace,
-    RowInvalid,
     SchemaMismatch,
     TabletClosed,
     TabletFailed,
@@ -258,6 +257,7 @@ class SoleLeader:
         rows = self.rows
         rows.require_own()
         _ = rows.new_writes
+        needs_decision = batch.conditions or (decided_in is None and self.has_oversized_rows(batch))
         with uninterrupted, self._order:
             rows.require_usable()
             if decided_in is not None:
@@ -269,7 +269,7 @@ class SoleLeader:
             if self._term == 0:
                 self._lead()
             decision = None
-            if batch.conditions or (self.version_column_id is not None and decided_in is None and not has_quiesced):
+            if needs_decision or (self.version_column_id is not None and decided_in is None and not has_quiesced):
                 batch, decision = self._decide(batch, columns)
                 if self._noted is not None and (after is None or not after.is_lost):
                     after = self._noted
@@ -289,6 +289,11 @@ class SoleLeader:
             self._report_size()
         return operation
 
+    def has_oversized_rows(self, batch: RowBatch) -> bool:
+        """Return whether a cell or a new key is above its limit (T12)."""
+        limits = self.rows.limits
+        return bool(batch.unfit_rows(limits.cell_bytes, limits.key_bytes))
+
     def _decide(self, batch: RowBatch, columns: Columns) -> tuple[RowBatch, Decision]:
         """Return the plain batch that may directly follow `_noted` (T11). The caller holds _order."""
         if self._noted is not None and self._noted.is_lost:
@@ -301,7 +306,7 @@ class SoleLeader:
                 self._noted = operation
         count, rows, indirect = batch.encoded()
         decision = self.resolver.decide(rows, indirect, columns.projection, batch.conditions,
-                                        version_column_id=self.version_column_id)
+                                        version_column_id=self.version_column_id, rejects_oversized=True)
         return batch.restored(count, decision.rows, indirect), decision
 
     def _forget_noted(self) -> None:
@@ -313,7 +318,8 @@ class SoleLeader:
         with uninterrupted, self._order:
             projection = self._columns_of(batch).projection
         return Resolver(self.rows).decide(*batch.encoded()[1:], projection, batch.conditions,
-                                          version_column_id=self.version_column_id, at=timestamp)
+                                          version_column_id=self.version_column_id, at=timestamp,
+                                          rejects_oversized=True)
 
     def _columns_of(self, batch: RowBatch) -> Columns:
         """Map the batch's columns to the tablet's. The caller holds _order. Raises SchemaMismatch."""
@@ -474,9 +480,6 @@ class SoleLeader:
             raise rows.failure from error
         rows.note_applied(operation.timestamp, operation.op_id.index)
         self._sink.commit(commit)
-        if operation.failed_count and any(failure.code == RowInvalid.code for failure in operation.failures):
-            with contextlib.suppress(KuduStorageError):     # The operation is applied, and the next one gets the error.
-                self._sink.sync()       # T12
 
     # -- schema changes (T9) -------------------------------------------------------------------------------------------
     @property
