@@ -48,19 +48,26 @@ def milliseconds(value: Any, what: str) -> float | None:
 
 def items(values: Any, what: str, advice: str | None = None) -> list[Any]:
     """Return an iterable as a list. Raises WrongType for anything else, including strings and bytes."""
+    return list(_iterable(values, what, advice))
+
+
+def _iterable(values: object, what: str, advice: str | None) -> Iterable[Any]:
     if isinstance(values, str | bytes | bytearray) or not isinstance(values, Iterable):
         raise WrongType(f"{what} needs a list, not {values!r:.80}", advice=advice)
-    return list(values)
+    return values
 
 
-def values_in(values: Any, what: str, advice: str, columns: Sequence[str]) -> list[Any]:
-    """Like items(), for values of these columns. A data frame or a dict by column would yield names, and is refused."""
+def values_in(values: Any, what: str, advice: str, columns: Sequence[str]) -> Iterable[Any]:
+    """Check an iterable of values of these columns. A data frame or a dict by column would yield names, and is refused.
+
+    The caller must convert each value before it takes the next, because a generator may reuse one object.
+    """
     is_frame = hasattr(type(values), "columns") and hasattr(type(values), "__arrow_c_stream__")
     if is_frame or (isinstance(values, Mapping) and values.keys() == set(columns)):
         one = f"its column, as in frame[{columns[0]!r}]" if len(columns) == 1 else \
             "its rows, as in frame.itertuples(index=False) with pandas or frame.rows() with polars"
         raise WrongType(f"{what} needs a list, not a {type(values).__name__} of columns", advice=f"pass {one}")
-    return items(values, what, advice)
+    return _iterable(values, what, advice)
 
 
 def text(value: Any, what: str, advice: str | None = None) -> str:

@@ -1,4 +1,4 @@
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from typing_extensions import Buffer
@@ -11,7 +11,7 @@ from kudu_storage.schema.schema import Schema
 class WantedKeys:
     """The keys of one lookup. `empty` is a batch of the key columns alone. Raises as KeyEncoder.cells_of()."""
 
-    def __init__(self, encoder: KeyEncoder, empty: RowBatch, keys: list[Any]) -> None: ...
+    def __init__(self, encoder: KeyEncoder, empty: RowBatch, keys: Iterable[Any]) -> None: ...
     @property
     def distinct(self) -> list[tuple[bytes, ...]]:
         """The raw cells of each key, without duplicates."""

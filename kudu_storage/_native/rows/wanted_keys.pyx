@@ -30,7 +30,7 @@ cdef class WantedKeys:
     cdef readonly RowBatch batch
     cdef readonly Py_ssize_t key_bytes_max
 
-    def __cinit__(self, encoder not None, RowBatch empty not None, list keys not None):
+    def __cinit__(self, encoder not None, RowBatch empty not None, keys not None):
         cells_of = encoder.cells_of
         self.asked = [cells_of(key) for key in keys]
         self.found = dict.fromkeys(self.asked)

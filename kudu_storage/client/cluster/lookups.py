@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from array import array
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.rows.key_encoder import KeyEncoder
@@ -65,7 +65,7 @@ class TableKeys:
         self._encoder = KeyEncoder(RowLayout(table.schema))
         self._empty = RowBatch(Schema(tuple(table.client_schema.key_columns)))
 
-    def wanted(self, keys: list[Any]) -> WantedKeys:
+    def wanted(self, keys: Iterable[Any]) -> WantedKeys:
         """Raises InvalidArgument for a key that the table cannot have."""
         return WantedKeys(self._encoder, self._empty, keys)
 
