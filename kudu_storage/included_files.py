@@ -30,8 +30,8 @@ INCLUDED_FILES: Final = {
     "kudu_storage._native.rewrites": "base_rows column_fold memrowset_flush rowset_merge rowset_sink",
     "kudu_storage._native.row_files": "cells csv_rows json_rows moments numerals strings text_rows",
     "kudu_storage._native.rows":
-        "arrow_rows client_schemas decoded_row gatherer key_encoder key_intervals layout mvcc request router "
-        "wanted_keys",
+        "arrow_rows client_schemas containers decoded_row gatherer key_encoder key_intervals layout mvcc request "
+        "router wanted_keys",
     "kudu_storage._native.scans":
         "bloom_reader candidates held_memory point_reader point_rows row_changes rowset selection short_requests",
     "kudu_storage._native.testing": "line_interrupts recording_disk",

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, C
 from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows.containers import copied_containers
 from kudu_storage.background.tasks import coroutine_function
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
@@ -272,13 +273,15 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
     @coroutine_function
     def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
         """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
+        where = copied_containers(where)
         return self._in_turn(lambda: self._change(lambda schema: RowChange.deleting(schema, where), timeout), timeout)
 
     @coroutine_function
     def update_where(self, where: Predicates, values: Mapping[str, Any], *,
                      timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
-        values = dict(values) if isinstance(values, Mapping) else values
+        where = copied_containers(where)
+        values = copied_containers(dict(values)) if isinstance(values, Mapping) else values
         return self._in_turn(lambda: self._change(lambda schema: RowChange.updating(schema, where, values), timeout),
                              timeout)
 
@@ -311,6 +314,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
     @coroutine_function
     def add_missing_columns(self, columns: Columns, *, timeout: Duration | None = None) -> Coroutine[Any, Any, Self]:
         """Add those of the columns that the table lacks, and return the table to use from now on."""
+        columns = copied_containers(columns)
         return self._in_turn(lambda: self._with_columns(columns, timeout), timeout)
 
     @coroutine_function
@@ -345,4 +349,5 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                     rows.count(request, await self._write_queue().send(request, seconds(timeout)))
             return rows.written_count
 
+        rows.records = copied_containers(rows.records)      # An earlier write may add a column, so encoding must wait.
         return self._in_turn(write, timeout)
