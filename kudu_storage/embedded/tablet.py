@@ -24,7 +24,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend, WritableTabletBackend
 from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
 from kudu_storage.embedded.backends.local import LocalTabletBackend
-from kudu_storage.embedded.backends.opening import create_local, open_local
+from kudu_storage.embedded.backends.opening import check_before_opening, create_local, open_local
 from kudu_storage.embedded.backends.options import (
     DEFAULT,
     Options,
@@ -34,7 +34,7 @@ from kudu_storage.embedded.backends.options import (
     scrub_options,
 )
 from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
-from kudu_storage.embedded.backends.which_tablet import check_same, choose, find, seems_to_fit, wanted_schema
+from kudu_storage.embedded.backends.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.embedded.write_path import write_operations, write_record
 from kudu_storage.errors import (
@@ -265,8 +265,10 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if allow_added_columns and schema is None:
             raise InvalidArgument("allow_added_columns has no effect without create", advice="create=schema")
         roots.unlock(provider_of(options.get("key")))
+        if not read_only:
+            check_before_opening(roots, tablet_id, table_name, options, schema, allows_added=allow_added_columns)
         if allow_added_columns and schema and not read_only:
-            return _open_with_added_columns(roots, schema, lambda: find(roots, tablet_id, table_name), partial(
+            return _open_with_added_columns(schema, lambda: find(roots, tablet_id, table_name), partial(
                 cls.open, path, tablet_id=tablet_id, table_name=table_name, fs_data_dirs=fs_data_dirs,
                 fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, **options))
         if shared:
@@ -736,7 +738,7 @@ def _open_read_only(roots: ServerRoots, tablet_id: str | None, table_name: str |
     return view
 
 
-def _open_with_added_columns(roots: ServerRoots, schema: Schema, find_id: Callable[[], str | None],
+def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None],
                              open_tablet: partial[Tablet]) -> Tablet:
     if (found := find_id()) is None:
         try:
@@ -744,9 +746,6 @@ def _open_with_added_columns(roots: ServerRoots, schema: Schema, find_id: Callab
         except InvalidArgument:
             if (found := find_id()) is None:        # Otherwise another process has created the table meanwhile.
                 raise
-    if open_tablet.keywords.get("ttl") is not None and not seems_to_fit(roots, found, schema):
-        with open_tablet(tablet_id=found, table_name=None, ttl=None) as tablet:     # A refusal must delete no rows.
-            check_same(tablet.schema, schema, tablet.path, allows_added=True)
     tablet = open_tablet(tablet_id=found, table_name=None)
     try:
         check_same(tablet.schema, schema, tablet.path, allows_added=True)

@@ -13,6 +13,7 @@ B6  Opening, creating and closing are atomic with respect to signals: a handler'
 """
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -31,13 +32,15 @@ from kudu_storage.embedded.backends.options import (
 )
 from kudu_storage.embedded.backends.overdue import run_overdue_maintenance
 from kudu_storage.embedded.backends.recovery import commit_pending, leader_of
-from kudu_storage.embedded.backends.which_tablet import check_same
+from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
+from kudu_storage.embedded.backends.which_tablet import check_same, check_version_column, choose
 from kudu_storage.embedded.expiry.thread import wait_for_ending
 from kudu_storage.embedded.expiry.ttl import Ttl
+from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.fs.superblock import Superblock
+from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.local_replica.copy.held_files import FileHolder
 from kudu_storage.local_replica.lifecycle.open_checks import check_group
@@ -45,7 +48,7 @@ from kudu_storage.local_replica.lifecycle.recovery import lacks_alteration, log_
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import version_column_id
+from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.scheduler import process_scheduler, wait_for_dropped
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
@@ -54,6 +57,45 @@ from kudu_storage.wal.log import Log
 
 _log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
 _User = TypeVar("_User", bound=Closable)
+
+
+def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: str | None, options: Options,
+                         wanted: Schema | None, *, allows_added: bool) -> None:
+    """Raise InvalidArgument if the table does not fit the arguments, before opening binds an archive or expires rows.
+
+    It writes nothing, and leaves all other errors to the opening.
+    """
+    def check(schema: Schema, version_column: str | None) -> None:
+        if wanted is not None:
+            check_same(schema, wanted, str(roots.wal_root), allows_added=allows_added)
+        check_version_column(version_column, options.get("version_column"), str(roots.wal_root))
+        if ttl is not None:
+            ttl.column_in(schema)
+
+    if (ttl := Ttl.of(options.get("ttl"))) is None and options.get("archive") is None:
+        return
+    stored = None
+    with contextlib.suppress(KuduStorageError):
+        if (path := choose(roots, tablet_id, table_name).superblock_path) is not None:
+            stored = read_superblock(path)
+    if stored is None or not stored.is_ready:
+        return
+    try:
+        check(stored.schema, version_column_name(stored.schema, version_column_id(stored.message.extra_config)))
+    except InvalidArgument as refusal:
+        settings = TabletSettings.of(options)
+        try:        # After a crash, the log may have an alteration that the superblock lacks.
+            view = ReadOnlyTabletBackend(roots, stored.tablet_id, cache_bytes=settings.block_cache_bytes,
+                                         history_seconds=settings.history_seconds)
+        except KuduStorageError:
+            raise refusal from None
+    else:
+        return
+    try:
+        # A view has the columns of a pending alteration, but not its version column.
+        check(view.schema, options.get("version_column") if view._now.report.pending else view.version_column)
+    finally:
+        view.close(None)
 
 
 def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema: Schema, table_name: str,

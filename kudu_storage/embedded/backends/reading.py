@@ -17,8 +17,8 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
+from kudu_storage.embedded.backends.which_tablet import check_version_column
 from kudu_storage.errors import (
-    InvalidArgument,
     KuduStorageError,
 )
 from kudu_storage.fs.roots import ServerRoots
@@ -62,10 +62,8 @@ class InProcessBackend(TabletBackend):
         return self.rows.closed
 
     def require_version_column(self, name: str | None) -> None:
-        if name is not None and name != (stored := self.public.version_column):
-            has = "no version column" if stored is None else f"the version column {stored!r}"
-            raise InvalidArgument(f"the table has {has}, but version_column is {name!r}", path=self.path,
-                                  advice="open it without that option, and use the alterer's set_version_column()")
+        if name is not None:
+            check_version_column(self.public.version_column, name, self.path)
 
     def new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return WriteOperation(kind, self.rows.columns.schema, record, expect)

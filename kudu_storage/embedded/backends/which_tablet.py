@@ -1,10 +1,9 @@
 """Selects the tablet that a caller means in a file system, and checks it against the schema given for creation."""
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 
-from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, WrongType
+from kudu_storage.errors import InvalidArgument, NotFound, WrongType
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
@@ -119,13 +118,12 @@ def check_same(there: Schema, wanted: Schema, path: str, *, allows_added: bool =
                               advice="open() without create and then new_table_alterer(), or another table_name")
 
 
-def seems_to_fit(roots: ServerRoots, tablet_id: str, wanted: Schema) -> bool:
-    """Return whether a tablet's superblock has these columns, and perhaps added ones. Its log may have later ones."""
-    with contextlib.suppress(KuduStorageError):
-        if (path := roots.tablet(tablet_id).superblock_path) is not None:
-            check_same(read_superblock(path).schema, wanted, str(path), allows_added=True)
-            return True
-    return False
+def check_version_column(stored: str | None, wanted: str | None, path: str) -> None:
+    """Raise InvalidArgument if a version column is wanted that is not the table's."""
+    if wanted is not None and wanted != stored:
+        has = "no version column" if stored is None else f"the version column {stored!r}"
+        raise InvalidArgument(f"the table has {has}, but version_column is {wanted!r}", path=path,
+                              advice="open it without that option, and use the alterer's set_version_column()")
 
 
 def _is_optional(column: ColumnSchema) -> bool:
