@@ -1,17 +1,20 @@
 """Finds or creates a log's directory and locks it against other writers."""
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base.inheriting_disk import InheritingDisk
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.presence import status_of
+from kudu_storage.fs.files.rights import disk_for_owner_of
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.lock_space import reserve_lock_space
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
@@ -70,6 +73,15 @@ def directory_path(path: str | os.PathLike[str]) -> str:
     return directory
 
 
+def default_disk(directory: str) -> Disk:
+    """Return the disk for a log. What root adds to another user's log belongs to that user."""
+    model = os.path.join(directory, LOCK_NAME)
+    if not os.geteuid() and not os.path.exists(model):      # A copy may have only segments.
+        with contextlib.suppress(KuduStorageError, OSError, IndexError):
+            model = str(list_segments(directory)[-1].path)
+    return disk_for_owner_of(model) or Disk()
+
+
 def ensure_directory(directory: str, create: bool, disk: Disk) -> None:
     """Durably create the directory if it is missing. Raises NotFound (without `create`), InvalidArgument (a file),
     DiskError.
@@ -109,6 +121,8 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
         there = os.path.exists(name)
         if not there:
             require_log(directory, create)
+            if isinstance(disk, InheritingDisk):
+                disk.close(disk.open(name, os.O_RDWR | os.O_CREAT))
         lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if isinstance(error, KuduStorageError):

@@ -3,6 +3,9 @@
 cdef extern from "<fcntl.h>":
     enum: O_NOFOLLOW
 
+cdef extern from "<unistd.h>" nogil:
+    int lchown(const char* path, unsigned int user, unsigned int group)
+
 cdef extern from "<sys/xattr.h>" nogil:
     int fsetxattr(int fd, const char* name, const void* value, size_t size, int flags)
 
@@ -36,8 +39,17 @@ cdef int _open_inheriting(void* context, const char* path, int flags) noexcept n
     return fd
 
 
+cdef int _make_dir_inheriting(void* context, const char* path) noexcept nogil:
+    cdef const Model* model = <const Model*> context
+    cdef int status = REAL.make_dir(NULL, path)
+    if status == 0 and model.user and geteuid() == 0 and lchown(path, model.user, model.group) != 0:
+        pass        # Some file systems have no owners.
+    return status
+
+
 memcpy(&INHERITING, &REAL, sizeof(DiskOps))
 INHERITING.open = _open_inheriting
+INHERITING.make_dir = _make_dir_inheriting
 
 
 cdef class InheritingDisk(Disk):

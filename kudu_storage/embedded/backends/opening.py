@@ -39,6 +39,8 @@ from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs.file_system import server_instance
 from kudu_storage.fs.files.key_providers import provider_of
+from kudu_storage.fs.files.layout import INSTANCE
+from kudu_storage.fs.files.rights import disk_for_owner_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.fs.tenancy import open_tenant
@@ -103,6 +105,7 @@ def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema
                  options: Options) -> _User:
     """Create a tablet's files, and call `open_tablet` with its id."""
     history_seconds = HISTORY_SECONDS_DEFAULT if history_seconds is None else checked_history_seconds(history_seconds)
+    disk = disk_for_owner_of(roots.wal_root / INSTANCE) if disk is None else disk
     with uninterrupted, new_tablet(
             roots, schema, table_name=table_name, tablet_id=tablet_id, disk=disk, history_seconds=history_seconds,
             compression=options.get("compression", "lz4"), data_dir_count=data_dir_count,
@@ -154,6 +157,7 @@ def _open_files(roots: ServerRoots, tablet_id: str, disk: Disk | None, options: 
                 ) -> LocalTabletBackend:
     uuid = server_instance(roots).uuid
     files = roots.tablet(tablet_id)
+    disk = disk_for_owner_of(roots.wal_root / INSTANCE) if disk is None else disk
     tenant = open_tenant(roots, tablet_id, disk=disk)
     try:
         superblock = openable_superblock(files, uuid)

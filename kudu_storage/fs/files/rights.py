@@ -7,6 +7,7 @@ import stat
 import struct
 from typing import Final, NamedTuple, Self
 
+from kudu_storage._native.base.inheriting_disk import InheritingDisk
 from kudu_storage.common.linux import O_PATH
 
 _ACL: Final = "system.posix_acl_access"
@@ -96,3 +97,14 @@ class Rights(NamedTuple):
             replaced |= {_OWNING_GROUP: least, _OTHERS: least}
         return self.acl[:_ACL_HEADER_BYTES] + b"".join(
             _ACL_ENTRY.pack(tag, replaced.get(tag, permissions & _WRITE), who) for tag, permissions, who in entries)
+
+
+_disks: Final[dict[Rights, InheritingDisk]] = {}        # The tablets of a file system must use the same object.
+
+
+def disk_for_owner_of(path: str | os.PathLike[str]) -> InheritingDisk | None:
+    """If this process is root's and the file is another user's, return a disk whose new files belong to that user."""
+    with contextlib.suppress(OSError):      # The store is new, or opening it reports the error.
+        if not os.geteuid() and (found := Rights.of(os.fspath(path))).user:
+            return _disks.setdefault(found, InheritingDisk(found.user, found.group, found.mode | 0o600, found.acl))
+    return None

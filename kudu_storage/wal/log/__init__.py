@@ -45,7 +45,7 @@ from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log.local import LocalBackend
 from kudu_storage.wal.log.read_only import ReadOnlyBackend
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes
-from kudu_storage.wal.log_directory import LogDirectory, directory_path, ensure_directory
+from kudu_storage.wal.log_directory import LogDirectory, default_disk, directory_path, ensure_directory
 from kudu_storage.wal.log_index import remove_encrypted
 from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
 from kudu_storage.wal.log_recovery import INDEX_MAX, begun_behind, recover
@@ -174,7 +174,7 @@ class Log(LogAppender):
                                           and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
             raise InvalidArgument("tablet_id is not a valid tablet id", advice="32 hex digits")
         given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
-        disk = Disk() if disk is None else disk
+        disk = default_disk(place) if disk is None else disk
         ensure_directory(place, create, disk)
         if shared:
             from kudu_storage.wal.shared.files import Opening

@@ -11,7 +11,7 @@ from support.files.encryption import KEY, key_file
 
 from kudu_servers.master.server import Master
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage import Log
+from kudu_storage import Log, Tablet, schema_of
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs import ownership
 from kudu_storage.fs.roots import server_roots
@@ -80,3 +80,27 @@ def test_a_file_system_that_gives_the_files_of_root_to_their_owner_is_accepted(t
     as_root(tmp_path / "own")
     monkeypatch.setattr(ownership, "_owner_of_new_files", lambda directory: directory.stat().st_uid)
     assert run_ours("fs", "check", "--repair", f"--fs_wal_dir={tmp_path / 'own'}").returncode == 0
+
+
+@pytest.mark.as_root
+@pytest.mark.slow
+@pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
+def test_what_root_adds_to_an_unshared_store_belongs_to_its_owner(tmp_path, as_root, key):
+    schema = schema_of({"id": "int64 key"})
+    Tablet.create(tmp_path / "t", schema, key=key).close()
+    for name in ("log", "copy"):
+        with Log.open(tmp_path / name, create=True, key=key) as log:
+            log.append(b"a").wait()
+    (tmp_path / "copy" / ".kudu-storage.lock").unlink()
+    as_root(tmp_path)
+    with Tablet.open(tmp_path / "t", key=key, archive=tmp_path / "archive", scrub=True) as first, \
+            Tablet.create(tmp_path / "t", schema, table_name="second", key=key) as second:
+        for table in (first, second):
+            table.insert((1,))
+            table.now()
+            table.flush()
+    for name in ("log", "copy"):
+        with Log.open(tmp_path / name, key=key, scrub=True) as log:
+            log.append(b"b").wait()
+            log.consumer("reader")
+    assert [path for path in tmp_path.rglob("*") if path.stat().st_uid != SERVICE_UID] == []
