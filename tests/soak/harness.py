@@ -29,6 +29,8 @@ def round_seeds(first: int, minutes: float) -> Iterator[int]:
 @contextlib.contextmanager
 def run_directory(options: argparse.Namespace, seed: int) -> Iterator[Path]:
     """A new directory for data and logs. It stays if the block raises, or with --keep."""
+    if options.dir:
+        options.dir.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix=f"soak-{seed}-", dir=options.dir)).resolve()
     print(f"seed {seed}, in {directory}", flush=True)
     yield directory
