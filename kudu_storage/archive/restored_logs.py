@@ -22,6 +22,7 @@ from kudu_storage.fs.files.layout import WALS, TabletFiles, find_tablets
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.protos import pb
 from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.point_in_time import CLOCK_RAN_AHEAD, MAYBE_TRUNCATED
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
@@ -221,6 +222,7 @@ class RestoredLogs:
         (directory := self._scratch / tablet_id).mkdir()
         names = self._names_of(tablet_id, self._surviving.get(tablet_id))
         self._rebuilding.default_name = names[0] if names else None
+        config = self._rebuilding.default_config = self._config_of(tablet_id)
         try:
             result = self._one(TabletFiles(tablet_id, directory), None)
         except CorruptionError as error:
@@ -228,10 +230,21 @@ class RestoredLogs:
                 others = f"`archive restore --table` for the others, as no earlier backup has tablet {tablet_id}"
                 error.advice = f"{error.advice}; or {others}" if error.advice else others
             raise
-        if result.table_name is not None:
+        lacking = [] if names else ["name"]
+        if config is None or self._options.at is not None:      # It may have been recorded after that time.
+            lacking.append("configuration of that time, such as a version column")
+        if result.table_name is not None and lacking:
             self.warnings.append(f"table {result.table_name!r} is in no earlier backup, so it may lack its "
-                                 f"{'' if names else 'name and its '}configuration, such as a version column")
+                                 + " and its ".join(lacking))
         return result
+
+    def _config_of(self, tablet_id: str) -> pb.TableExtraConfigPB | None:
+        """Return a table's earliest known configuration. Its log has only the later alterations."""
+        config = self._catalog.origin_of(self._archive.history(tablet_id).branches[0]).table_config()
+        if config is None and (files := self._surviving.get(tablet_id)) and files.superblock_path is not None:
+            with contextlib.suppress(CorruptionError):
+                config = read_superblock(files.superblock_path).message.extra_config
+        return config
 
     def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
         tablet_id, options = files.tablet_id, self._options

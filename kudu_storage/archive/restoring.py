@@ -73,8 +73,9 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
     """Restore a log or the tables of a directory as of any time, and verify them.
 
     The disk of `out` needs space for the backup and the later segments as well. A table that was created after the
-    backup has the default configuration, and if it is encrypted, only a surviving directory has its name. One that
-    `local_replica delete` has removed since is left out unless it is named, if that command could tell the archive.
+    backup begins with the configuration that it had when it was first archived. If it is encrypted, only a surviving
+    directory has its name. One that `local_replica delete` has removed since is left out unless it is named, if that
+    command could tell the archive.
 
     Args:
         location: The repository.

@@ -100,6 +100,14 @@ def replay_for_new_tablet(files: TabletFiles, blocks: BlockManager | None, optio
     return result, read
 
 
+def with_config(found: SettledRows, config: pb.TableExtraConfigPB) -> SettledRows:
+    """Return the rows with a configuration that may be of a later time, less a version column that they lack."""
+    config = pb.TableExtraConfigPB.FromString(config.SerializeToString())
+    if version_column_name(found.tablet.schema, version_column_id(config)) is None:
+        store_version_column_id(config, None)
+    return replace(found, rows=replace(found.rows, extra_config=config))
+
+
 def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathLike[str], options: ReplayOptions,
                      writing: Writing, *, table_name: str | None, table_id: str | None, disk: Disk | None = None
                      ) -> NewTablet:

@@ -24,11 +24,12 @@ from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.server_keys import instance_file_of, key_for_reading, not_encrypted, unlock
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.protos import pb
 from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.new_log import NewLog, is_plain_log, rebuild_log
-from kudu_storage.replay.new_tablet import replay_for_new_tablet, write_new_tablet
+from kudu_storage.replay.new_tablet import replay_for_new_tablet, with_config, write_new_tablet
 from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
 from kudu_storage.replay.point_in_time import MAYBE_TRUNCATED, LeftOut, left_out_notes
 from kudu_storage.replay.read_replica import ReadReplica
@@ -91,6 +92,7 @@ class Rebuilding:
     new_keys: KeyProvider | None = None
     progress: Callable[[RebuildProgress], None] = lambda _: None
     default_name: str | None = None                                 # of a table whose files record none
+    default_config: pb.TableExtraConfigPB | None = None             # likewise
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
     _tablet_ids: list[str] = field(default_factory=list)            # of the tablets that were written
     _has_log: bool = False
@@ -210,6 +212,8 @@ class Rebuilding:
             return self._as_itself(files, result, writing, consumer_notes)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
+        if found.superblock is None and found.rows.extra_config is None and self.default_config is not None:
+            found = with_config(found, self.default_config)
         is_named = self.table_name is not None or found.rows.table_name or report.table
         new = write_new_tablet(files, found, self.output.root, options, writing,
                                table_name=self.table_name if is_named else self.default_name,

@@ -7,11 +7,14 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.protos import pb
 from kudu_storage.wal.lineage import RESTORED
 
 ORIGIN: Final = "origin"
@@ -22,6 +25,7 @@ class Origin(NamedTuple):
 
     The server and the table are empty for a plain log, or if unknown. A restored tablet has a new id, so only
     `restored_from`, the id of the original directory, relates it to that. `restored_at` is a hybrid time, or 0.
+    `extra_config` is the table's serialized configuration in hexadecimal, and empty if it is unknown.
     """
 
     path: str
@@ -30,6 +34,7 @@ class Origin(NamedTuple):
     table_name: str = ""
     restored_from: str = ""
     restored_at: int = 0
+    extra_config: str = ""
 
     @classmethod
     def of(cls, log_directory: str, *, is_encrypted: bool) -> Origin:
@@ -43,9 +48,17 @@ class Origin(NamedTuple):
         if path.parent.name == WALS:
             with contextlib.suppress(KuduStorageError):     # The metadata may be in another root.
                 origin = origin._replace(server_uuid=read_instance(root / INSTANCE).uuid)
-                if not is_encrypted:
-                    origin = origin._replace(table_name=read_superblock(root / TABLET_META / path.name).table_name)
+                superblock = read_superblock(root / TABLET_META / path.name)
+                origin = origin._replace(table_name="" if is_encrypted else superblock.table_name,
+                                         extra_config=superblock.message.extra_config.SerializeToString().hex())
         return origin
+
+    def table_config(self) -> pb.TableExtraConfigPB | None:
+        """Return None if the configuration is unknown or corrupt."""
+        try:
+            return pb.TableExtraConfigPB.FromString(bytes.fromhex(self.extra_config)) if self.extra_config else None
+        except (ValueError, DecodeError):
+            return None
 
     def to_bytes(self) -> bytes:
         return f"{json.dumps(self._asdict())}\n".encode()
@@ -54,8 +67,8 @@ class Origin(NamedTuple):
 def parse_origin(data: bytes) -> Origin | None:
     """Return what the file says, or None if it is corrupt."""
     try:
-        fields = json.loads(data)
+        fields = {"extra_config": "", **json.loads(data)}
         origin = Origin(*(fields[name] for name in Origin._fields))
     except (ValueError, KeyError, TypeError):
         return None
-    return origin if all(isinstance(value, str) for value in origin[:-1]) and isinstance(origin[-1], int) else None
+    return origin if list(map(type, origin)) == list(map(type, Origin("", ""))) else None

@@ -1,4 +1,7 @@
 """What a restore keeps of a table besides its rows, and tables that were renamed or restored beside the others."""
+import shutil
+from pathlib import Path
+
 import pytest
 
 from kudu_storage import Tablet, archive, rebuild, schema_of
@@ -64,3 +67,34 @@ def test_a_table_that_was_restored_beside_the_others_blocks_no_earlier_time_and_
     archive.backup("shop", "safe")
     assert [one.table_name for one in archive.restore("safe", "shop", "out", at=before).results] == ["orders"]
     assert not archive.check("safe")[0].problems
+
+
+@pytest.mark.parametrize(("has_survived", "key"), [(False, None), (True, None), (False, bytes(range(32)))],
+                         ids=["archived", "surviving", "encrypted"])
+def test_a_table_that_is_newer_than_the_backup_keeps_its_version_column(has_survived, key):
+    open_table("first", key=key).close()
+    archive.backup("shop", "safe", key=key)
+    archived = set(Path("safe").iterdir())
+    with open_table("orders", version_column="version", key=key) as table:
+        table.upsert((1, 5))
+    if has_survived:
+        shutil.rmtree(*set(Path("safe").iterdir()) - archived)
+    report = archive.restore("safe", "shop", "out", surviving=has_survived, key=key)
+    assert "configuration" not in str(report)
+    for result, expected in zip(report.results, ("version", None), strict=True):
+        with Tablet.open("out", table_name=result.table_name, key=key) as table:
+            assert table.version_column == expected
+
+
+def test_a_table_that_is_newer_than_the_backup_gets_the_version_column_of_the_time():
+    open_table("first").close()
+    archive.backup("shop", "safe")
+    with open_table("orders") as table:
+        before = table.now()
+        table.add_missing_columns({"later": "int64"}).new_table_alterer().set_version_column("later").alter()
+    with Tablet.open("shop", table_name="orders", archive="safe") as table:
+        table.new_table_alterer().set_version_column("version").alter()
+    for out, at, expected in (("early", before, None), ("late", None, "version")):
+        archive.restore("safe", "orders", out, at=at)
+        with Tablet.open(out) as table:
+            assert table.add_missing_columns({"stock": "int64"}).version_column == expected
