@@ -47,7 +47,7 @@ def comparisons_in(tree: Node, find_schema: SchemaFinder) -> Iterator[Comparison
             pending += [(child, scope) for child in node]
         elif isinstance(node, dict):
             scope = _scope_within(node, scope, find)
-            for subject, operands in _compared(node):
+            for subject, operands in compared_in(node):
                 if (column := _column_of(subject, scope)) is not None:
                     yield Comparison(column, operands, scope)
             outside = ("left", "right") if node.get("type") == "JOIN" else ("from_table", "cte_map", "modifiers")
@@ -58,13 +58,16 @@ def _column_of(node: Node, scope: _Scope) -> ColumnSchema | None:
     return scope.get(tuple(map(fold, node.get("column_names", ()))))
 
 
-def _compared(node: Node) -> Iterator[tuple[Node, list[tuple[str, Node]]]]:
+def compared_in(node: Node) -> Iterator[tuple[Node, list[tuple[str, Node]]]]:
+    """Yield each side of a comparison, with the operators and the operands that it is compared with."""
     if node.get("class") == "COMPARISON":
         from_left, from_right = _OPERATORS.get(node["type"], ("=", "="))
         yield node["left"], [(from_left, node["right"])]
         yield node["right"], [(from_right, node["left"])]
     elif node.get("class") == "BETWEEN":
         yield node["input"], [(">=", node["lower"]), ("<=", node["upper"])]
+    elif node.get("subquery_type") == "ANY":
+        yield node["subquery"], [(_OPERATORS.get(node["comparison_type"], ("=", "="))[1], node["child"])]
     elif node.get("type") in ("COMPARE_IN", "COMPARE_NOT_IN"):
         yield node["children"][0], [("=", child) for child in node["children"][1:]]
 

@@ -272,6 +272,10 @@ class SqlConnection:
 
         return self._run(Script.of(statement.without_target()), run)
 
+    def _unoptimized_plan(self, statement: SqlStatement, tree: dict[str, Any], values: Mapping[str, object]) -> str:
+        return str(self._run(Script.of(statement.without_target()),
+                             lambda: self._planner.unoptimized_plan(tree, values, self._scanned_sources())))
+
     def _time_zone(self) -> str:
         return str(self._connection.sql("SELECT current_setting('TimeZone')").fetchall()[0][0])
 
@@ -317,9 +321,11 @@ class SqlConnection:
         return run if self._snapshots.is_in_call else functools.partial(self._planned_now, text, values, run)
 
     def _planned_now(self, text: str, values: object, run: Callable[[], Any]) -> Any:
-        self._planner.prepare(text, values, {fold(name): view.source for name, view in self._views.items()
-                                             if isinstance(view, DuckDbScan)})
+        self._planner.prepare(text, values, self._scanned_sources())
         return run()
+
+    def _scanned_sources(self) -> dict[str, Source]:
+        return {fold(name): view.source for name, view in self._views.items() if isinstance(view, DuckDbScan)}
 
     def _call(self, run: Callable[[], Any]) -> Any:
         """Make a call into DuckDB that may run a query (V2)."""

@@ -60,6 +60,7 @@ _ASSUMED_SETTINGS: Final[dict[str, object]] = {
     "dialect_compatibility_mode": "NONE", "active_grammar_extensions": [], "allow_parser_override_extension": "DEFAULT",
     "scalar_subquery_error_on_multiple_rows": True}
 _READ_SETTINGS: Final = "SELECT " + ", ".join(f"system.main.current_setting('{name}')" for name in _ASSUMED_SETTINGS)
+_READ_EXPLAIN_OUTPUT: Final = "SELECT system.main.current_setting('explain_output')"
 # Reading the settings takes as long as a small query, so it is left out until such a statement has run.
 _MAY_SET: Final = (Kind.SETTING, Kind.CALL, Kind.OTHER)
 
@@ -146,6 +147,24 @@ class Planner:
                 self._snapshots.expect(self._needs(query, text, values, tables), filtered_tables(query, tables))
                 return
         self._snapshots.expect({})
+
+    def unoptimized_plan(self, tree: Node, parameters: Parameters, tables: Mapping[str, Source]) -> str:
+        """Return a query's plan with the casts that DuckDB adds. It is empty if the query cannot be bound twice."""
+        query, run = Query(tree), self._connection.execute
+        if not self._may_be_bound_again(query, tables) or not (text := self._definitions.text_of(json.dumps(tree))):
+            return ""
+        [(before,)] = run(_READ_EXPLAIN_OUTPUT).fetchall()
+        try:
+            run("SET SESSION explain_output = 'all'")
+        except import_duckdb().InvalidInputException:       # The configuration is locked.
+            return ""
+        try:
+            values = {name: parameters[name] for name in query.placeholders}
+            return " ".join(row[-1] for row in self._result(f"EXPLAIN (FORMAT JSON) {text}", values, {})[1][:1])
+        finally:
+            run("RESET SESSION explain_output")
+            if run(_READ_EXPLAIN_OUTPUT).fetchall() != [(before,)]:
+                run("SET SESSION explain_output = ?", [before])
 
     def _query(self, text: str, tables: Mapping[str, Source]) -> Query | None:
         """Return the query's tree, if its text shows all that it does (P1)."""

@@ -101,7 +101,7 @@ class RowWriter:
             if may_be_rounded(self._statement, values):
                 with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field (syntax.X1)
                     refuse_rounded(connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
-                                   values)
+                                   values, lambda tree: connection._unoptimized_plan(self._statement, tree, values))
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)

@@ -358,3 +358,18 @@ def test_sql_refuses_rounded_text_beside_an_integer_expression(new_table):
     for wider in ("n / 2", "n * 1.5", "n::DOUBLE"):
         sql(table, f"DELETE FROM {{}} WHERE k IN ('7.6', {wider})")
     assert table.count() == 1
+
+
+def test_sql_refuses_rounded_text_beside_functions_and_subqueries(new_table):
+    pytest.importorskip("duckdb")
+    table = new_table({"k": "int8 key", "n": "int8"})
+    table.insert((8, 9))
+    for condition, *params in [
+            ("abs(k) = '7.6'",), ("k IN (?, abs(n)) AND n = ?", "7.6", 9), ("k BETWEEN '8.4' AND (SELECT 9)",),
+            ("k = coalesce(?, k)", "7.6"), ("'7.6' IN (k, n)",), ("'7.6' IN (SELECT k FROM {0})",),
+            ("k * 1.0 = '7.96'",), ("EXISTS (FROM (SELECT k AS j FROM {0}) WHERE j = '7.6')",)]:
+        with pytest.raises(InvalidArgument, match="rounds it to 8"):
+            sql(table, "DELETE FROM {0} WHERE " + condition, params=params)
+    sql(table, "DELETE FROM {0} WHERE abs(k) >= '7.6' AND abs(k) = '7.6'::INT AND k / 1 <> '7.6' AND abs(k) = '8.0' "
+               "AND k::TEXT <> '7.6' AND '7.6' <= ALL (SELECT k FROM {0})")
+    assert table.count() == 0
