@@ -1,6 +1,7 @@
 """Recognizes soft-deleted tables, which can be opened, read and written until they are purged."""
 from __future__ import annotations
 
+import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,8 @@ from kudu_storage.client.cluster.deadlines import Deadline
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.cluster.tables import TableInfo
+
+_log = logging.getLogger(__name__)
 
 
 async def is_soft_deleted(cluster: Cluster, table: TableInfo, timeout_s: float) -> bool:
@@ -29,6 +32,13 @@ async def require_live_target(cluster: Cluster, table: TableInfo, timeout_s: flo
         raise statuses.cluster_error(
             statuses.NOT_FOUND, f"the target, table {table.name!r}, was soft-deleted",
             advice=f"`table recall` with its ID, {table.id}, and then this command again; or another target")
+
+
+async def warn_if_soft_deleted(cluster: Cluster, table: TableInfo, timeout_s: float) -> None:
+    """This is no error, because the user may mean to recall the table, or need it only until it is purged."""
+    if await is_soft_deleted(cluster, table, timeout_s):
+        _log.warning("table %r is soft-deleted, so all its rows will be purged unless you run `table recall` with its "
+                     "ID, %s", table.name, table.id)
 
 
 async def as_recalled(cluster: Cluster, table: TableInfo, timeout_s: float) -> TableInfo:

@@ -14,7 +14,7 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.alterations import settable_configs
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
 from kudu_storage.admin.policy_copy import carry_policy, carry_version_column
-from kudu_storage.admin.soft_deletion import as_recalled, require_live_target
+from kudu_storage.admin.soft_deletion import as_recalled, warn_if_soft_deleted
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -58,7 +58,7 @@ async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, nam
     if found.id == table.id:
         raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                      advice="--dst_table")
-    await require_live_target(target, found, timeout_s)
+    await warn_if_soft_deleted(target, found, timeout_s)
     require_same_columns(table.schema, found.schema, same_ids=settings.same_ids,
                          same_mutability=settings.same_mutability)
     return found

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.internal_tables import STATE_TABLE
-from kudu_storage.admin.soft_deletion import is_soft_deleted
+from kudu_storage.admin.soft_deletion import is_soft_deleted, warn_if_soft_deleted
 from kudu_storage.admin.table_copy import require_same_columns
 from kudu_storage.backup.copy_state import StateRow
 from kudu_storage.backup.copy_target import COPY_AGAIN
@@ -106,7 +106,9 @@ def compare_tables(source: Table, target: Table, timeout_s: float, count: RowCou
     at_checkpoint = None if latest else _at_checkpoint(source, target, timeout_s)
     sides = at_checkpoint or (_Side.now(source, timeout_s), _Side.now(target, timeout_s))
     differences = list(_differences(*sides, count))
-    if target.client.run(is_soft_deleted(target.client.cluster, target.info, timeout_s)):
+    if at_checkpoint is None:
+        target.client.run(warn_if_soft_deleted(target.client.cluster, target.info, timeout_s))
+    elif target.client.run(is_soft_deleted(target.client.cluster, target.info, timeout_s)):
         differences.append(f"The target is soft-deleted, and will be purged unless it is recalled by ID {target.id}.")
     for side in sides:
         side.client.run(side.snapshot.confirmed("comparison"))

@@ -46,7 +46,7 @@ def import_(masters: tuple[Address, ...], table_name: str, file: Path, connectio
     With a non-unique primary key, rows get new auto-incrementing ids, as in `table copy`, unless they are upserted. A
     dry run checks values, range partitions and cell sizes; if it may not read a server's limit, it assumes the default.
     """
-    from kudu_storage.admin.soft_deletion import require_live_target
+    from kudu_storage.admin.soft_deletion import warn_if_soft_deleted
     from kudu_storage.cli.file_rows import in_flags, read_options, show_reading
     from kudu_storage.client.dry_run import destination_of
     from kudu_storage.errors import RowFileError
@@ -59,7 +59,7 @@ def import_(masters: tuple[Address, ...], table_name: str, file: Path, connectio
             return await found.cluster.open_table(table_name, connection.deadline())
 
         table = found.run(open_table())
-        found.run(require_live_target(found.cluster, table, connection.timeout_s))
+        found.run(warn_if_soft_deleted(found.cluster, table, connection.timeout_s))
         if dry_run:
             destination = found.run(destination_of(found.cluster, table, KINDS[write_type], connection.timeout_s))
             is_writable = show_reading(file, table.client_schema, format, options, quiet=quiet, destination=destination)

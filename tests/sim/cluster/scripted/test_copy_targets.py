@@ -1,8 +1,10 @@
 """Copies whose tables are soft-deleted, take over from their sources, or are copied back."""
 from __future__ import annotations
 
+import logging.handlers
+
 import pytest
-from support.commands import refusal, run_ours, succeeds
+from support.commands import run_ours, succeeds
 from support.servers.timed_tables import change_policy, configs, create_timed, row_days, today, write_days
 
 import kudu_storage.client as kudu
@@ -30,15 +32,26 @@ def between(cluster, verb, source="t", target="standby"):
     return "table", verb, cluster.master_addresses, source, cluster.master_addresses, f"--dst_table={target}"
 
 
-def test_a_soft_deleted_table_is_no_target(cluster, client, tmp_path):
+def test_a_soft_deleted_target_gives_a_warning(cluster, client, tmp_path):
     new_table(client)
-    succeeds(*between(cluster, "copy"))
+    succeeds(*between(cluster, "copy"), "--write_type=")
     client.soft_delete_table("standby", 3600)
     (rows := tmp_path / "rows.csv").write_text("id,v\n2,2\n")
+    logging.getLogger("kudu_storage.admin").addHandler(logged := logging.handlers.BufferingHandler(100))
+    for words in (between(cluster, "copy"), between(cluster, "compare"),
+                  ("table", "import", cluster.master_addresses, "standby", str(rows))):
+        succeeds(*words)
+        assert "will be purged" in logged.buffer.pop().getMessage()
+    client.recall_table(client.table("standby").id)
+    assert client.table("standby").count() == 2
+
+
+def test_a_soft_deleted_standby_fails_the_comparison(cluster, client):
+    new_table(client)
+    copy_once(client)
+    client.soft_delete_table("standby", 3600)
     compared = run_ours(*between(cluster, "compare"))
     assert compared.returncode == 1 and "soft-deleted" in compared.stdout
-    assert "soft-deleted" in refusal(*between(cluster, "copy"), "--write_type=upsert")
-    assert "soft-deleted" in refusal("table", "import", cluster.master_addresses, "standby", str(rows))
 
 
 def test_copies_of_a_soft_deleted_table_compact(cluster, client):
