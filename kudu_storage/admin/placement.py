@@ -1,6 +1,7 @@
 """The current locations of tablets' replicas, including non-voters, fetched from the master without caching."""
 from __future__ import annotations
 
+from collections.abc import Set
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -45,6 +46,14 @@ class PlacedTablet:
         return next((replica for replica in self.replicas if replica.is_leader), None)
 
 
+class TableTablet(NamedTuple):
+    """A tablet with its table's name and replication factor."""
+
+    table_name: str
+    num_replicas: int
+    tablet: PlacedTablet
+
+
 async def tablets_of(masters: Masters, table_id: str, deadline: Deadline) -> list[PlacedTablet]:
     """Fetch the locations of all tablets of a table, in partition order."""
     found: dict[str, PlacedTablet] = {}
@@ -64,10 +73,27 @@ async def started_tablets_of(masters: Masters, table_id: str, deadline: Deadline
            for tablet in table.tablet_with_partition]
     if not ids:     # The table is gone, or the master is too old to list tablets.
         return await tablets_of(masters, table_id, deadline), 0
+    found = await _started(masters, ids, deadline)
+    return sorted(found, key=lambda tablet: tablet.partition.start), len(ids) - len(found)
+
+
+async def started_tablets_except(masters: Masters, known_ids: Set[str], deadline: Deadline) -> list[TableTablet]:
+    """Fetch the locations of all other tablets that have started, also those of soft-deleted tables."""
+    tables = {}
+    for is_soft_deleted in (False, True):
+        listed: pb.ListTablesResponsePB = await masters.call("ListTables", pb.ListTablesRequestPB(
+            list_tablet_with_partition=True, show_soft_deleted=is_soft_deleted), deadline)
+        tables.update({tablet.tablet_id: table for table in listed.tables for tablet in table.tablet_with_partition
+                       if tablet.tablet_id not in known_ids})
+    return [TableTablet(tables[tablet.id].name, tables[tablet.id].num_replicas, tablet)
+            for tablet in await _started(masters, [one.encode() for one in tables], deadline)]
+
+
+async def _started(masters: Masters, ids: list[bytes], deadline: Deadline) -> list[PlacedTablet]:
     found: list[PlacedTablet] = []
     for first in range(0, len(ids), _TABLET_IDS_AT_ONCE):
         found += _placed(await _locations(masters, ids[first:first + _TABLET_IDS_AT_ONCE], deadline))
-    return sorted(found, key=lambda tablet: tablet.partition.start), len(ids) - len(found)
+    return found
 
 
 async def tablet_of(masters: Masters, tablet_id: str, deadline: Deadline) -> PlacedTablet:

@@ -16,9 +16,10 @@ from kudu_storage.admin.doctor.privileges import ACCESS_FLAGS, POLICY_FLAG
 from kudu_storage.admin.doctor.probes import RETRY_S, probe_tablets
 from kudu_storage.admin.doctor.settling import settled_survey
 from kudu_storage.admin.health import SurveyedServer
+from kudu_storage.admin.placement import started_tablets_except
 from kudu_storage.admin.remote_replicas import RemoteReplicas, data_state_of, lacks_metadata
 from kudu_storage.admin.single_server import CATALOG, PRIVILEGES, lacks_service
-from kudu_storage.admin.survey import BRIEF_START_WAIT_S
+from kudu_storage.admin.survey import BRIEF_START_WAIT_S, trouble_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -54,6 +55,19 @@ async def examine(cluster: Cluster, timeout_s: float, start_wait_s: float = BRIE
         return first
     evidence.failed_probes = [one for one in evidence.failed_probes
                               if one.kind is not Probe.CHANGED or one.tablet.id in changed]
+    return evidence
+
+
+async def examine_for_restart(cluster: Cluster, timeout_s: float) -> Evidence:
+    """Examine a cluster, and then ask which tablets have started meanwhile. A silent server makes that a long time."""
+    evidence = await examine(cluster, timeout_s)
+    report = evidence.report
+    if report.survey.stopped_by is None:
+        try:
+            evidence.late_tablets = await started_tablets_except(
+                cluster.masters, {tablet.id for tablet in report.tablets}, Deadline(timeout_s))
+        except ClusterError as error:
+            report.survey.stopped_by = trouble_of(error).within("error listing new tablets")
     return evidence
 
 

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage.admin.advice import Step, listed
 from kudu_storage.admin.health import Report, SurveyedServer, SurveyedTable, TabletReport
+from kudu_storage.admin.placement import TableTablet
 from kudu_storage.common.opid import OpId
 from kudu_storage.protos import pb
 
@@ -55,6 +56,7 @@ class Evidence:
         unknown_tablets: The IDs of tablets that have a replica, and that the catalog has no record of.
         unlisted_tablets: The IDs of the catalog's live tablets that have a replica, and that the report lacks because
             the master did not know them to have started.
+        late_tablets: The tablets that the report lacks, and that had started at the end of examine_for_restart().
         outdated_tables: The names of tables whose replicas have a newer schema than the catalog.
         missing_tablet_counts: By table name, the number of hash buckets that have no tablet.
         without_health_service: The addresses of servers that cannot report `health`.
@@ -77,6 +79,7 @@ class Evidence:
     lagging_masters: list[str] = field(default_factory=list)
     unknown_tablets: set[str] = field(default_factory=set)
     unlisted_tablets: set[str] = field(default_factory=set)
+    late_tablets: list[TableTablet] = field(default_factory=list)
     outdated_tables: set[str] = field(default_factory=set)
     missing_tablet_counts: dict[str, int] = field(default_factory=dict)
     without_health_service: list[str] = field(default_factory=list)

@@ -5,7 +5,7 @@
  M2  A majority must remain in each configuration that may be in force: the master's, and the committed and the pending
      one of the leader.
  M3  A tablet that has a leader can have rows, even if the master has not listed it as started. It is new, so its
-     running voters count without a probe.
+     running voters count without a probe. One that has started after the survey is judged by its voters' servers.
 """
 from __future__ import annotations
 
@@ -134,13 +134,18 @@ class Majorities:
             status = self._evidence.servers[uuid].replicas.get(tablet_id)
             return None if status is not None and state_of(status) == "RUNNING" else "has no running replica"
 
+        late = {one.tablet.id: one for one in self._evidence.late_tablets}
         for uuid, server in self._evidence.servers.items():
             for tablet_id in self._evidence.unlisted_tablets.intersection(server.replicas, server.consensus):
                 if server.consensus[tablet_id].leader_uuid == uuid:
+                    late.pop(tablet_id, None)
                     configs = list(self._configs_on(uuid, tablet_id))
                     # An even number of voters means that one is being replaced.
                     yield _Group(server.replicas[tablet_id].table_name, len(configs[0]) | 1, configs,
                                  partial(weakness, tablet_id), None)
+        for table_name, num_replicas, tablet in late.values():
+            voters = frozenset(replica.uuid for replica in tablet.replicas if replica.is_voter)
+            yield _Group(table_name, num_replicas, [voters], self._server_weakness, None)
 
     def _configs_on(self, uuid: str, tablet_id: str) -> Iterator[frozenset[str]]:
         state = self._evidence.servers[uuid].consensus[tablet_id]

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kudu_storage.admin.advice import listed
-from kudu_storage.admin.doctor.examination import examine
+from kudu_storage.admin.doctor.examination import examine_for_restart
 from kudu_storage.admin.doctor.findings import Evidence
 from kudu_storage.admin.health import TabletHealth, require_complete
 from kudu_storage.admin.restarts.majorities import Majorities
@@ -162,7 +162,7 @@ class RollingRestart:
                     dest_uuid=target.uuid.encode(), tablet_id=CATALOG.encode(), mode="GRACEFUL"))
 
     async def _examine(self) -> Evidence:
-        self._evidence: Evidence = await examine(self._cluster, self._settings.timeout_s)
+        self._evidence: Evidence = await examine_for_restart(self._cluster, self._settings.timeout_s)
         return self._evidence
 
     async def _examine_until(self, what: str, obstacles: Callable[[], list[str]]) -> None:

@@ -36,13 +36,13 @@ def ok_to_stop(masters: tuple[Address, ...], names: tuple[str, ...], connection:
     can be stopped, and 1 if not or if that is unknown. This command changes nothing.
     """
     from kudu_storage.admin.advice import listed
-    from kudu_storage.admin.doctor.examination import examine
+    from kudu_storage.admin.doctor.examination import examine_for_restart
     from kudu_storage.admin.health import require_complete
     from kudu_storage.admin.restarts.majorities import Majorities
     from kudu_storage.admin.restarts.names import servers_named
 
     with connection.open(masters) as connected:
-        evidence = connected.run(examine(connected.cluster, connection.timeout_s))
+        evidence = connected.run(examine_for_restart(connected.cluster, connection.timeout_s))
         require_complete(evidence.report)
         uuids = connected.run(servers_named(_split(names), evidence.servers.values()))
     obstacles = Majorities(evidence).against_stopping(uuids, allow_unreplicated=allow_unreplicated)

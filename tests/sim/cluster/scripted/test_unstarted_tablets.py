@@ -9,6 +9,8 @@ from support.commands import run_ours, succeeds
 from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 
 from kudu_storage.admin import survey
+from kudu_storage.admin.doctor import examination
+from kudu_storage.admin.doctor.probes import probe_tablets
 from kudu_storage.admin.placement import started_tablets_of
 from sim.cluster.scripted.test_added_ranges import add_range_without_waiting, fill_two_disks
 from sim.cluster.scripted.test_safe_restarts import objection, only, rolling_restart
@@ -73,3 +75,16 @@ def test_a_tablet_that_only_a_restored_catalog_takes_for_unstarted_counts(cluste
     cluster.restart(master)
     assert '2 tablets of table "t" would have no working majority' in objection(cluster, *others, flags=[TIMEOUT])
     assert objection(cluster, first, flags=[TIMEOUT]) is None
+
+
+@pytest.mark.parametrize("is_one_silent", [True, False])
+def test_a_tablet_that_starts_after_the_servers_were_asked_counts(cluster, client, monkeypatch, is_one_silent):
+    async def after_the_survey(*arguments):
+        await asyncio.to_thread(create_ranged, client, "new", [(0, 10)])
+        await probe_tablets(*arguments)
+
+    if is_one_silent:
+        cluster.pause(cluster.tservers[2])
+    monkeypatch.setattr(examination, "probe_tablets", after_the_survey)
+    said = objection(cluster, cluster.tservers[0], flags=[TIMEOUT])
+    assert 'table "new" would have no working majority' in (said or "") if is_one_silent else said is None, said
