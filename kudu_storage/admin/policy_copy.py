@@ -4,12 +4,12 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.alterations import set_properties
 from kudu_storage.admin.placement import tablets_of
-from kudu_storage.admin.ranges.planner import Planner
+from kudu_storage.admin.ranges.planner import Bounds, Planner
 from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT, parse_policy, policy_configs
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument, KuduNotSupported
@@ -49,10 +49,22 @@ async def carry_policy(cluster: Cluster, source: TableInfo, target: TableInfo, t
                      len(expired), KEEP, withheld)
 
 
-def longer_retention(source: TableInfo, target: TableInfo) -> dict[str, str]:
-    """Return the properties to set on `target` if its policy would drop ranges that the source's policy keeps."""
+def has_active_policy(table: TableInfo) -> bool:
+    return UNIT in table.extra_configs and table.extra_configs.get(PAUSED, "").lower() != "true"
+
+
+def would_drop(configs: Mapping[str, str], table: TableInfo, ranges: Collection[Bounds]) -> bool:
+    """Whether a policy may drop one of a table's ranges now or soon."""
+    try:
+        return bool(Planner(parse_policy(configs), table.partition_schema).expired(ranges, [time.time() + _SOON_S]))
+    except InvalidArgument:     # This machine lacks the time zone.
+        return True
+
+
+def longer_retention(source: TableInfo, configs: Mapping[str, str]) -> dict[str, str]:
+    """Return the properties to change in a policy if it would drop ranges that the source's policy keeps."""
     wanted, now_s = source.extra_configs, time.time()
-    if UNIT not in wanted or _kept_since_s(target.extra_configs, now_s) <= _kept_since_s(wanted, now_s):
+    if UNIT not in wanted or _kept_since_s(configs, now_s) <= _kept_since_s(wanted, now_s):
         return {}
     return {UNIT: wanted[UNIT], KEEP: wanted.get(KEEP, "")}
 

@@ -62,6 +62,7 @@ class CopyState:
         altered_columns: Its columns after an alteration that may or may not have been applied.
         checkpoint: The source's last checkpoint, or None until the first snapshot is copied.
         target_tablets: The target's tablets by ID, with points that cover what was copied up to the checkpoint.
+        withheld_policy: The `unit` and `keep` of the target's range policy, while it has to do without `keep`.
     """
 
     source_id: str
@@ -70,6 +71,7 @@ class CopyState:
     altered_columns: Sequence[CopiedColumn] = ()
     checkpoint: Checkpoint | None = None
     target_tablets: Mapping[str, AppliedPoint] = field(default_factory=dict)
+    withheld_policy: Mapping[str, str] = field(default_factory=dict)
 
 
 def announce_target(client: Client, name: str, source: TableInfo, num_replicas: int, timeout_s: float) -> None:
@@ -98,7 +100,8 @@ def _texts(state: CopyState) -> Iterator[tuple[str, str]]:
         return json.dumps({"source_id": state.source_id, "source_name": state.source_name,
                            "columns": list(map(asdict, state.columns)),
                            "altered_columns": list(map(asdict, state.altered_columns)), "checkpoint": checkpoint,
-                           "target_tablets": dict(target_tablets)}, separators=(",", ":"))
+                           "target_tablets": dict(target_tablets), "withheld_policy": dict(state.withheld_policy)},
+                          separators=(",", ":"))
 
     yield text(state.checkpoint, state.target_tablets), ""
     yield text(state.checkpoint, {}), "the target"
@@ -128,7 +131,8 @@ class StateRow:
                                 for name in ("columns", "altered_columns"))
             return CopyState(fields["source_id"], fields["source_name"], columns, altered,
                              fields["checkpoint"] and Checkpoint(fields["checkpoint"]),
-                             applied_points_of(fields.get("target_tablets", {})))
+                             applied_points_of(fields.get("target_tablets", {})),
+                             dict(fields.get("withheld_policy", {})))
         except (ValueError, LookupError, TypeError) as error:
             raise BadFormat(f"the state of table {self._target.name!r} in {STATE_TABLE} is corrupt: {error}",
                             advice=f"drop {self._target.name!r}, to copy it from the start") from None

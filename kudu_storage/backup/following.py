@@ -13,20 +13,21 @@
  F8  A backup can take the place of the first snapshot. Its rows get the source's current columns, as they would from a
      scan at the backup's time, and the stream continues from that time.
  F9  The target's properties are checked before and after each round. A version column or an active range policy means
-     that it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's.
+     that it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's. It has
+     no `keep` while that would drop ranges which the source holds without an active policy.
 """
 from __future__ import annotations
 
 import datetime
 import logging
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.admin.policy_copy import carry_policy, longer_retention
+from kudu_storage.admin.policy_copy import carry_policy, has_active_policy, longer_retention, would_drop
 from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT
 from kudu_storage.admin.table_copy import CopySettings, hash_levels, key_range, require_same_columns
 from kudu_storage.backup.chains import StoredBackup, newest_chain
@@ -233,8 +234,7 @@ class Follower:
 
 
 def _require_no_active_policy(target: Table) -> None:
-    configs = target.info.extra_configs
-    if UNIT in configs and configs.get(PAUSED, "").lower() != "true":
+    if has_active_policy(target.info):
         raise statuses.cluster_error(
             statuses.NOT_SUPPORTED, f"table {target.name!r} has an active range policy, but must get its ranges from "
             "the source", advice=f"unless it has taken over, `table set_extra_config` with {PAUSED} true")
@@ -333,14 +333,30 @@ class _Target:
 
     def _check_properties(self) -> None:
         """F9."""
-        client, target = self._client, _reopened(self._table, self._timeout_s)
+        target = _reopened(self._table, self._timeout_s)
         _require_no_active_policy(target)
         _require_no_version_column(target)
-        if KEEP in target.info.extra_configs and (
-                configs := longer_retention(_reopened(self._source, self._timeout_s).info, target.info)):
-            client.run(alter(client.cluster, target.info, pb.AlterTableRequestPB(new_extra_configs=configs),
-                             self._timeout_s))
-            _log.warning("the range policy of table %r now keeps ranges as long as that of its source", target.name)
+        configs, withheld = target.info.extra_configs, self.state.withheld_policy
+        if KEEP in configs:
+            withheld = self._match_retention(target, configs)
+        elif withheld:
+            withheld = self._match_retention(target, {**configs, **withheld}) if UNIT in configs else {}
+        self.state = replace(self.state, withheld_policy=withheld)
+
+    def _match_retention(self, target: Table, policy: Mapping[str, str]) -> Mapping[str, str]:
+        """Give the target this policy, as far as it keeps what the source does. Returns what is withheld."""
+        source, withheld = _reopened(self._source, self._timeout_s).info, {}
+        wanted = {UNIT: policy[UNIT], KEEP: policy[KEEP], **longer_retention(source, policy)}
+        if wanted[KEEP] and not has_active_policy(source) \
+                and would_drop({**policy, **wanted}, target.info, self._ranges_within(target, _EVERYTHING)):
+            withheld, wanted = wanted, {**wanted, KEEP: ""}
+        if any(target.info.extra_configs.get(name, "") != value for name, value in wanted.items()):
+            self._store(replace(self.state, withheld_policy=withheld or self.state.withheld_policy))
+            self._client.run(alter(self._client.cluster, target.info, pb.AlterTableRequestPB(new_extra_configs=wanted),
+                                   self._timeout_s))
+            _log.warning("the range policy of table %r now has %s, to keep the ranges that its source keeps",
+                         target.name, f"{KEEP}={wanted[KEEP]}" if wanted[KEEP] else f"no {KEEP}")
+        return withheld
 
     def _store(self, state: CopyState) -> None:
         state = replace(state, target_tablets=self._tablets)

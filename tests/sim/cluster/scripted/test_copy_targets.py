@@ -11,6 +11,7 @@ import kudu_storage.client as kudu
 from kudu_storage.errors import KuduNotSupported
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_changed_past import copy_once, copying
+from sim.cluster.scripted.test_retention import skip_days
 
 
 @pytest.fixture
@@ -86,6 +87,23 @@ def test_a_standby_keeps_ranges_at_least_as_long_as_its_source(client):
             change_policy(client, **change)
             catch_up()
             assert client.table("standby").info.extra_configs == configs(**expected, ahead=1, paused="true")
+
+
+@pytest.mark.parametrize("hold", [{"paused": "true"}, {"unit": ""}])
+def test_a_standby_drops_no_ranges_while_its_source_holds_them(client, hold):
+    def keep_after_a_round():
+        copy_once(client)
+        return client.table("standby").info.extra_configs.get("kudu_storage.ranges.keep")
+
+    skip_days(0.5)
+    create_timed(client, unit="day", ahead=2, keep=1)
+    copy_once(client)
+    change_policy(client, **hold)
+    assert keep_after_a_round() == "1"
+    skip_days(2)
+    assert keep_after_a_round() is None
+    change_policy(client, unit="day", ahead=1, keep=1, paused="")
+    assert keep_after_a_round() == "1"
 
 
 def test_a_standby_is_copied_back_into_immutable_columns(cluster, client):
