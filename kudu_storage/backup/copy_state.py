@@ -178,8 +178,11 @@ class StateRow:
             self._older = []
 
     def require_own(self) -> None:
-        """Raise if another run has taken over."""
-        if self._rows(_SCHEMA.primary_keys())[-1:] != [(self._target.id, self.generation)]:
+        """Raise if another run has taken over, or if the state was deleted to end the copy."""
+        if not (keys := self._rows(_SCHEMA.primary_keys())):
+            raise statuses.cluster_error(statuses.ALREADY_PRESENT, f"table {self._target.name!r} is no longer a "
+                                                                   f"standby: its row in {STATE_TABLE} is gone")
+        if keys[-1] != (self._target.id, self.generation):
             raise statuses.cluster_error(statuses.ALREADY_PRESENT, "another `table copy --follow` has taken over table "
                                                                    f"{self._target.name!r}")
 

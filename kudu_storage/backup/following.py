@@ -135,6 +135,8 @@ class Follower:
         self._resumed_row = None
         table = self._open_target()
         row = StateRow(table, self.timeout_s, self._generation)
+        if self._generation:
+            row.require_own()   # F5
         state = row.stored()
         source = self._open_source(state)
         state = state or self._first_state(source, table, row)
@@ -143,8 +145,6 @@ class Follower:
         chain = self._verified_chain(source) if state.checkpoint is None else []
         if not self._generation:
             row.take_over()     # only after the checks, so that a mistyped command does not end a good run
-        else:
-            row.require_own()   # F5
         state = replace(row.stored() or state, source_name=self._table_name)
         table = open_table(self._target, table.name, self.timeout_s, table.id)
         target = _Target(table, source, row, state, self.timeout_s, self.count)
@@ -279,7 +279,6 @@ class _Target:
         self._client, self._table, self._row, self._timeout_s, self._count = table.client, table, row, timeout_s, count
         self._source = source
         self.state = state
-        self._is_own = False        # whether the last step has shown that no other run has taken over
         self._check = TargetCheck(table.client.cluster, table.info, timeout_s)
         # A first snapshot starts over, so what the target has lost of it does not matter.
         self._tablets = {} if state.checkpoint is None else dict(state.target_tablets)
@@ -295,7 +294,7 @@ class _Target:
             self._check_properties()
             self._store(replace(self.state, checkpoint=event))
             return
-        self._require_own()
+        self._row.require_own()
         if self._unchecked and not isinstance(event, Upserted | Deleted):       # they could not be repeated after DDL
             self._check_writes()
         match event:
@@ -322,14 +321,9 @@ class _Target:
         for backup in chain:
             for rows, kind in ((replay.deletes(backup), "delete_ignore"), (replay.upserts(backup), "upsert")):
                 for piece, size_bytes in rows.pieces():
-                    self._require_own()
+                    self._row.require_own()
                     self._write_stream(piece, size_bytes, kind)
         self.apply(checkpoint_after(chain[-1], source.schema))
-
-    def _require_own(self) -> None:
-        if not self._is_own:
-            self._row.require_own()
-        self._is_own = False
 
     def _check_properties(self) -> None:
         """F9."""
@@ -361,7 +355,7 @@ class _Target:
     def _store(self, state: CopyState) -> None:
         state = replace(state, target_tablets=self._tablets)
         self._row.store(state)
-        self.state, self._is_own = state, True
+        self.state = state
 
     def _write(self, schema: Schema, blocks: Sequence[ColumnBlock], kind: str) -> None:
         self._write_stream(_Blocks(schema, blocks), sum(block.cell_bytes for block in blocks), kind)

@@ -8,7 +8,9 @@ from support.commands import run_ours, succeeds
 from support.servers.timed_tables import change_policy, configs, create_timed, row_days, today, write_days
 
 import kudu_storage.client as kudu
-from kudu_storage.errors import KuduNotSupported
+from kudu_storage.backup import following
+from kudu_storage.changes import Upserted
+from kudu_storage.errors import ClusterError, KuduNotSupported
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_changed_past import copy_once, copying
 from sim.cluster.scripted.test_retention import skip_days
@@ -74,6 +76,24 @@ def test_a_run_ends_before_it_changes_a_target_that_has_taken_over(cluster, clie
         with pytest.raises(KuduNotSupported):
             catch_up()
     assert row_days(client.table("standby")) == [day]
+
+
+def test_no_run_changes_a_target_whose_checkpoint_was_deleted(client, monkeypatch):
+    def after_taking_over(target, event, apply=following._Target.apply):
+        if isinstance(event, Upserted):     # The run has waited for the source since it stored its checkpoint.
+            states = client.table("kudu_storage_copies")
+            states.delete_where(states["table_name"] == "standby")
+            client.table("standby").upsert((1, 9))
+        apply(target, event)
+
+    table = new_table(client)
+    copy_once(client)
+    table.upsert((1, 2))
+    monkeypatch.setattr(following._Target, "apply", after_taking_over)
+    for reason in ("no longer a standby", "has rows"):
+        with pytest.raises(ClusterError) as raised:
+            copy_once(client)
+        assert client.table("standby").to_rows() == [(1, 9)] and reason in str(raised.value)
 
 
 def test_a_standby_keeps_ranges_at_least_as_long_as_its_source(client):
