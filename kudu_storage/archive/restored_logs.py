@@ -112,7 +112,7 @@ class RestoredLogs:
             if record.manifest.kind == "log":
                 return [self._plain_log(record, root)]
             own = {files.tablet_id: files for files in find_tablets(root)}
-            self._archive.check_arguments(files.wal_dir for files in own.values())
+            self._archive.check_arguments([files.wal_dir for files in own.values()], later_logs(self._source, record))
             wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
             if self._options.tables is None:
                 wanted = self._without_deleted(wanted, record)

@@ -3,6 +3,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from support.commands import succeeds
 
 from kudu_storage import Tablet, archive, rebuild, schema_of
 
@@ -98,3 +99,12 @@ def test_a_table_that_is_newer_than_the_backup_gets_the_version_column_of_the_ti
         archive.restore("safe", "orders", out, at=at)
         with Tablet.open(out) as table:
             assert table.add_missing_columns({"stock": "int64"}).version_column == expected
+
+
+def test_a_surviving_directory_may_have_only_tables_that_are_newer_than_the_backup():
+    open_table("first").close()
+    archive.backup("shop", "safe")
+    open_table("orders").close()
+    succeeds("local_replica", "delete", "*", "--tables=first", "--fs_wal_dir=shop")
+    report = archive.restore("safe", "shop", "out")
+    assert report.surviving and [one.table_name for one in report.results] == ["orders"]

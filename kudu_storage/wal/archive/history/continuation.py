@@ -103,11 +103,11 @@ class Archive:
         last = history.branches[-1]
         return last.name if last.timeline.is_surviving and last.contains(history.branch(chosen[0])) else chosen[0]
 
-    def check_arguments(self, log_directories: Iterable[Path]) -> None:
+    def check_arguments(self, log_directories: Iterable[Path], further_ids: Iterable[str] = ()) -> None:
         """Raise InvalidArgument if a branch or a surviving directory belongs to none of these logs."""
         if not (self._branches or self._surviving):
             return
-        ids = {tablet_id_in(directory) for directory in log_directories}
+        ids = {*map(tablet_id_in, log_directories), *further_ids}
         if None in ids:     # A log without entries has no id yet.
             return
         for name in self._branches:
