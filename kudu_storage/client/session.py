@@ -378,8 +378,8 @@ class Session:
 
     def _send_late(self) -> None:
         with self._lock:
-            self._timer = None
-            self._send()
+            if self._timer is threading.current_thread():       # Otherwise it was cancelled after it had fired.
+                self._send()
 
     def _send(self) -> None:
         """The caller has the lock."""

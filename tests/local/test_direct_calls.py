@@ -170,3 +170,18 @@ def test_ctrl_c_at_any_line_of_a_lookup_leaves_the_client_usable(table: kudu.Tab
     for line in range(1, line_count(look_up) + 1):
         interrupted(look_up, line)
         assert not table.client._loop._direct.jobs and table.get(2) is None, line
+
+
+def test_a_timer_that_fires_during_a_flush_sends_nothing_afterwards(table: kudu.Table, monkeypatch) -> None:
+    fired, may_go_on, send_late = [], threading.Event(), kudu.Session._send_late
+    monkeypatch.setattr(kudu.Session, "_send_late", lambda session: (
+        fired.append(threading.current_thread()), may_go_on.wait(), send_late(session)))
+    session = table.client.new_session("background", mutation_buffer_flush_interval=1)
+    session.apply(table.new_insert((2, "flushed")))
+    wait_until(lambda: bool(fired))
+    session.flush()
+    session.set_flush_mode("manual")
+    session.apply(table.new_insert((3, "discarded")))
+    may_go_on.set()
+    fired[0].join()
+    assert session.discard() == 1 and not session.has_pending_operations()

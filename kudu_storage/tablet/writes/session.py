@@ -488,7 +488,7 @@ class Session(NewOperations[WriteOperation]):
     def _start_timer(self) -> None:
         with uninterrupted:
             with self._lock:
-                if self._timer is not None or self._closed:
+                if self._timer is not None or self._closed or self._mode != "background":
                     return
                 timer = self._timer = Timer(self._interval, self._flush_in_background, "kudu-storage session")
             try:
@@ -509,7 +509,7 @@ class Session(NewOperations[WriteOperation]):
         """
         try:
             with self._lock:
-                if self._closed or self._leader.rows.closed:
+                if self._closed or self._leader.rows.closed or self._mode != "background":
                     return
                 self._seal()
             self._write_sealed(None)

@@ -165,3 +165,14 @@ def test_operations_retried_after_a_full_disk_do_not_overwrite_later_ones(tmp_pa
         session.apply(tablet.new_insert({"id": 1}))
         session.flush()
         assert tablet.count() == 1
+
+
+def test_a_late_timer_flushes_nothing_in_the_manual_mode(tmp_path: Path) -> None:
+    with Tablet.create(tmp_path / "t", schema()) as tablet:
+        session = tablet.new_session("background", flush_interval=3600)
+        session.apply(tablet.new_insert({"id": 1}))
+        session.flush()
+        session.set_flush_mode("manual")
+        session.apply(tablet.new_insert({"id": 2}))
+        session._flush_in_background()
+        assert session.discard() == 1 and tablet.count() == 1
