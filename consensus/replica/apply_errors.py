@@ -9,7 +9,7 @@ import errno
 from traceback import walk_tb
 from typing import Final
 
-from kudu_storage.errors import DiskError, LogPoisoned, NoSpace, TabletFailed
+from kudu_storage import errors
 
 _LOCAL_ERRNOS: Final = frozenset({
     errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EROFS, errno.ESTALE,
@@ -18,6 +18,9 @@ _LOCAL_ERRNOS: Final = frozenset({
     errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH})
 # SQLite's primary result codes BUSY, NOMEM, READONLY, IOERR, CORRUPT, FULL and CANTOPEN.
 _OF_SQLITES_FILES: Final = frozenset({5, 7, 8, 10, 11, 13, 14})
+# These usually come from this member's Log or Tablet. But an operation can cause them too, and must not stop a group.
+_OF_STORAGE: Final = (errors.CorruptionError, errors.NoSuchBlock, errors.MemoryBackpressure, errors.LogBackpressure,
+                      errors.WaitTimeout, errors.TabletClosed, errors.LogClosed)
 _CHAIN_MAX: Final = 16
 
 
@@ -33,17 +36,17 @@ def is_deterministic(error: BaseException | None) -> bool:
 
 
 def is_suspect(error: BaseException) -> bool:
-    """Return whether apply() was handling an error of this machine. A handler around the event loop does not count."""
+    """Return whether this machine may have caused the error. A handler around the event loop does not count."""
     chain = [error]
     while len(chain) < _CHAIN_MAX and (context := chain[-1].__context__) is not None \
             and (caught := context.__traceback__) is not None \
             and any(frame is caught.tb_frame for one in chain for frame, _ in walk_tb(one.__traceback__)):
         chain.append(context)
-    return any(map(_is_local, chain[1:]))
+    return any(map(_is_local, chain[1:])) or any(isinstance(one, _OF_STORAGE) for one in chain)
 
 
 def _is_local(error: BaseException) -> bool:
-    if isinstance(error, MemoryError | DiskError | LogPoisoned | NoSpace | TabletFailed):
+    if isinstance(error, MemoryError | errors.DiskError | errors.LogPoisoned | errors.NoSpace | errors.TabletFailed):
         return True
     if isinstance(error, OSError):
         return error.errno in _LOCAL_ERRNOS

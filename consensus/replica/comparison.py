@@ -22,6 +22,7 @@ C7  A learner is promoted only once it has agreed on the operations up to the ac
 C8  An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
     vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
     operation, it never becomes one, even after a restart, and its member stops as after an error of the machine.
+    The errors of a corrupt, overloaded or closed Log or Tablet are suspect too.
 C9  Only a leader acknowledges an operation before it is agreed on: one of its own term, or an earlier one in response
     to a retry. Each member records those terms as led, and also those of which it has no record. For a retry, it
     stores the record first, and also waits for the agreement if a peer in doubt may have read the old one. So a

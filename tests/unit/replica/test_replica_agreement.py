@@ -14,7 +14,7 @@ from support.waiting import in_loop, until
 
 from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout, connect
 from consensus.replica.outcome_file import ERRORS_STORED_MAX
-from kudu_storage.errors import ReplicaClosed, RpcError
+from kudu_storage.errors import BadChecksum, MemoryBackpressure, ReplicaClosed, RpcError, TabletClosed
 
 pytestmark = pytest.mark.simulated
 A_WHILE_S = 10 * TIMING.heartbeat_us / 1e6      # of simulated time
@@ -243,6 +243,27 @@ async def test_full_disks_of_a_majority_do_not_undo_what_the_leader_has_acknowle
         leader.machine.delay_s = 0
         assert await (await group.leader()).propose(b"y") == 2
         await all_ready(group)
+
+
+@pytest.mark.parametrize("error", [BadChecksum, MemoryBackpressure, TabletClosed])
+@in_loop
+async def test_an_error_of_a_tablet_is_a_result_unless_the_leader_has_succeeded(tmp_path, error):
+    class Failing(OddOnDisk):
+        is_intact = False
+
+        def apply(self, op):
+            if not self.is_intact:
+                raise error("of the tablet")
+            return super().apply(op)
+
+    async with Members(tmp_path, kind=Failing) as group:
+        leader = await group.leader()
+        with pytest.raises(error):
+            await leader.propose(b"x")
+        leader.machine.is_intact = True
+        assert await leader.propose(b"y") == 1
+        await until(lambda: leader.failure or all(one.failure for one in group.replicas.values() if one is not leader))
+        assert leader.failure is None
 
 
 @pytest.mark.parametrize("kind", [Odd, OddOnDisk])
