@@ -359,6 +359,9 @@ class RaftReplica(ReplicaCalls):
             if is_lost and not self._disk_state.resumed_index:      # replica/repair.E3
                 raise CorruptionError("the snapshot is missing, and the log lacks whatever the state had before its "
                                       "first operation", path=self._snapshots.path)
+            if is_lost and await to_the_end(self._snapshots.directories.is_loading):
+                raise CorruptionError("the snapshot is missing, and the state machine has loaded only a part of it",
+                                      path=self._snapshots.path)
             self._comparison.had_snapshot = is_lost or found.snapshot is not None
         elif found.snapshot is not None:
             check_loadable(self.machine, found.snapshot)

@@ -233,14 +233,33 @@ async def test_closing_waits_for_an_apply_that_runs_in_a_thread(tmp_path):
         assert (await group.restart()).machine.payloads() == [b"one", b"two"]
 
 
+class Interrupted(InFile):
+    def load(self, directory):
+        super().load(directory)
+        self.path.write_text(json.dumps([self.applied_index(), []]))
+        raise OSError(28, "No space left on device")
+
+
+@in_loop
+async def test_a_partly_loaded_state_is_not_used_once_its_snapshot_is_lost(tmp_path):
+    async with OnDisk(tmp_path) as group:
+        await (await group.leader()).propose(b"x")
+        await group.level()
+        await (replica := group.replicas["a"]).snapshot()
+        await group.stop("a")
+        group.state_of("a").unlink()
+        with pytest.raises(OSError, match="No space"):
+            await group.make("a", machine=Interrupted).start()
+        (tmp_path / "a" / "snapshots" / replica.tablet_id).unlink()
+        with pytest.raises(CorruptionError, match="only a part"):
+            await group.start("a")
+        replica = await group.start("a", repair=True)
+        await replica.ready()
+        assert replica.machine.payloads() == [b"x"]
+
+
 @in_loop
 async def test_an_interrupted_load_is_repeated_whatever_the_state_says(tmp_path):
-    class Interrupted(InFile):
-        def load(self, directory):
-            super().load(directory)
-            self.path.write_text(json.dumps([self.applied_index(), []]))
-            raise OSError(28, "No space left on device")
-
     async with OnDisk(tmp_path) as group:
         leader, name = await group.leave_behind()
         follower = await group.start(name, machine=Interrupted)
