@@ -11,6 +11,8 @@ C1  An empty chunk asks how much has been received. So after any interruption a 
 C2  Only received bytes take up space, whatever size was announced, and they wait in a Spool, not in memory. The
     snapshot's checksum is verified before it is used.
 C3  A snapshot has at most SNAPSHOT_BYTES_MAX, and each replica receives one at a time.
+C4  A complete snapshot is confirmed only once more, for a sender that has lost the response. After that it is received
+    again, because the replica may have ignored it, as it does before its readmission.
 May not touch: files. Runs on one loop's thread.
 """
 from __future__ import annotations
@@ -84,6 +86,8 @@ class Inbox:
         error."""
         async with self._lock:
             here = self._size if piece.snapshot_id == self._snapshot_id else 0
+            if here == piece.snapshot_id.size:
+                self._snapshot_id = None        # C4
             if here == piece.snapshot_id.size or not piece.data:
                 return here
             if piece.offset != here or here + len(piece.data) > piece.snapshot_id.size:

@@ -455,3 +455,22 @@ def test_a_manifest_names_only_files_within_its_directory():
                 *(data[:end] for end in range(len(data)))]:
         with pytest.raises(BadFormat):
             decode_manifest(bad)
+
+
+@in_loop
+async def test_a_follower_that_loses_its_disk_during_a_transfer_gets_the_same_snapshot_again(tmp_path, monkeypatch):
+    async def fail(offsets):
+        raise DiskError("the disk is failing")
+
+    async with OnDisk(tmp_path, wire=True) as group:
+        leader, name = await group.leave_behind()
+        with monkeypatch.context() as patch:
+            offsets = watch_parts(patch, fail)
+            await group.start(name)
+            await until(lambda: offsets)
+            await group.stop(name)
+        shutil.rmtree(tmp_path / name)
+        group.state_of(name).unlink()
+        follower = await group.start(name)
+        await follower.ready(5)
+        assert follower.machine.payloads() == leader.machine.payloads()
