@@ -255,8 +255,13 @@ class ReplicaCalls(ReplicaBase):
                 raise
             except TimeoutError:
                 raise Timeout(f"{failure} within {seconds:g} s", maybe_applied=False) from None
-            with contextlib.suppress(NotLeader):
-                return await read(index, deadline_s)
+            member = self._member
+            try:
+                with contextlib.suppress(NotLeader):
+                    return await read(index, deadline_s)
+            except ReplicaClosed:
+                if self._member is member and self._life is not Life.COPYING:
+                    raise
 
     async def _until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition about the role or the leader, also while a leader's snapshot is being installed."""

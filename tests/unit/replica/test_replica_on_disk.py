@@ -474,3 +474,25 @@ async def test_a_follower_that_loses_its_disk_during_a_transfer_gets_the_same_sn
         follower = await group.start(name)
         await follower.ready(5)
         assert follower.machine.payloads() == leader.machine.payloads()
+
+
+@in_loop
+async def test_a_query_is_repeated_if_a_snapshot_replaces_the_state_meanwhile(tmp_path):
+    begun = asyncio.Event()
+
+    class Slow(InFile):
+        async def query(self, payload):
+            found = self.payloads()
+            begun.set()
+            await until(lambda: self.load_count)
+            return found
+
+    async with OnDisk(tmp_path, machine=Slow) as group:
+        leader = await group.leader()
+        follower = next(one for one in group.replicas.values() if one is not leader)
+        query = asyncio.create_task(follower.query())
+        await begun.wait()
+        group.network.isolate(follower.name)
+        await advance(leader)
+        group.network.heal()
+        assert await query == leader.machine.payloads()
