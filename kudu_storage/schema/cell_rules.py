@@ -105,7 +105,7 @@ def _integer(column: ColumnSchema, value: Any) -> int:
     """Frames with missing values, and DuckDB's sums, have integers as floats and decimals."""
     if type(value) is not int:
         if not _is_number(value):
-            raise TypeError(_OTHER_TYPE)
+            raise TypeError(f"{_OTHER_TYPE}: an integer is required")      # kudu-python's tests match these words.
         if value.is_nan() if isinstance(value, Decimal) else value != value:
             raise ValueError("is not an integer")
     bound = 1 << (8 * column.type.width_bytes - 1)
@@ -244,7 +244,7 @@ def _day(column: ColumnSchema, value: Any) -> datetime.date | int:
 
 def _count(column: ColumnSchema, value: Any) -> int:
     """A float is refused, because it is likely to count seconds, as time.time() does."""
-    if not isinstance(value, int):
+    if not isinstance(value, int) or type(value) is bool:
         raise TypeError(_OTHER_TYPE)
     return _integer(column, value)
 

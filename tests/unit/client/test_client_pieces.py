@@ -61,6 +61,13 @@ def test_decimals_have_as_many_digits_as_their_column() -> None:
     assert key_cells(schema, [str(greatest)]) == [(10**38 - 1).to_bytes(16, "little")]
 
 
+def test_text_for_an_integer_is_refused_in_the_words_of_kudu_python() -> None:
+    with pytest.raises(TypeError, match="an integer is required"):
+        cell_value(ColumnSchema("c", BY_NAME["INT32"]), "text")
+    with pytest.raises(TypeError, match=r"not a value of that type$"):
+        cell_value(ColumnSchema("c", BY_NAME["DATE"]), True)
+
+
 # -- addresses ---------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("given", "found"), [
     ("a", [("a", 7051)]), ("a:1", [("a", 1)]), (" a:1 , b ", [("a", 1), ("b", 7051)]), (["a:1", "b:2,c:3"],
