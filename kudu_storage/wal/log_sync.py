@@ -40,7 +40,7 @@ def syncing_segments(directory: str, writer: LogWriter, disk: Disk) -> Iterator[
     """Poison the log and raise if a sync has failed, in this block or earlier (W2).
 
     Linux reports a failed writeback to no descriptor that is opened after the first report. So a later sync proves
-    nothing, and whoever gets that report records it in the manifest, even a backup in another process.
+    nothing, and the process that gets that report records it in the manifest, even if it only makes a backup.
     """
     try:
         yield
