@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from kudu_servers.tablet_manager.backoff import is_transient
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, KuduStorageError, NotFound, ReplicaPresent
@@ -162,7 +163,9 @@ class ReplicaFiles:
         stored.consensus = read_consensus_metadata(self.consensus_path(tablet_id)).message
 
     def _read_log(self, tablet_id: str, stored: Stored) -> None:
-        with os.scandir(self._log_directory(tablet_id)) as entries:
+        path = self._log_directory(tablet_id)
+        with disk_errors("cannot list the WAL", path), contextlib.suppress(FileNotFoundError), \
+                os.scandir(path) as entries:
             stored.log_bytes = sum(entry.stat().st_size for entry in entries if segment_sequence(entry.name))
 
     def _missing(self, tablet_id: str, stored: Stored) -> NotFound | None:

@@ -13,6 +13,7 @@ from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
+from kudu_storage.errors import DiskError
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import READY
@@ -85,6 +86,14 @@ def test_the_journal_of_an_unfinished_copy_is_removed_with_its_replica(state: st
     with open_tenant(server_roots(tmp_path)) as tenant:
         ReplicaFiles(server_roots(tmp_path), tenant.blocks).remove(NEW, state, None)
     assert not journal.exists()
+
+
+def test_a_wal_that_cannot_be_listed_is_a_disk_error(tmp_path: Path) -> None:
+    filled(tmp_path, rounds=1).close()
+    with open_tenant(server_roots(tmp_path)) as tenant:
+        (tmp_path / "wals" / NEW).touch()
+        with pytest.raises(DiskError, match="cannot list the WAL"):
+            ReplicaFiles(server_roots(tmp_path), tenant.blocks).read(NEW).require_read()
 
 
 def test_a_new_replica_is_complete_or_absent(tmp_path: Path) -> None:
