@@ -80,20 +80,13 @@ cdef class ReplicaLogBase:
         self._writer.predecessor = predecessor = _last_token(self._pending)
         try:
             token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)
-        except LogBackpressure:
-            room = self._loop.create_future()
-            if not self._pending:       # Only COMMITs are queued, and no event says when they have been written.
-                self._writer.hurry()
-                self._loop.call_later(0.001, room.set_result, None)
-                return room
-            self.capacity_waiters.append(room)
-            if self.is_unwritten:
-                _settle_soon(self)      # the driver waits, so it will not come to write_short()
-            return room
-        except KuduStorageError:
-            if not _is_dropped(predecessor):
+        except KuduStorageError as error:
+            if _is_dropped(predecessor):
+                token = predecessor
+            elif isinstance(error, LogBackpressure):
+                return _room_in_queue(self)
+            else:
                 raise
-            token = predecessor
         finally:
             self._writer.predecessor = None
         for run in runs:
@@ -221,6 +214,18 @@ cdef bint _is_dropped(token) except -1:
     return False
 
 
+cdef object _room_in_queue(ReplicaLogBase tail):
+    room = tail._loop.create_future()
+    if not tail._pending:       # Only COMMITs are queued, and no event says when they have been written.
+        tail._writer.hurry()
+        tail._loop.call_later(0.001, room.set_result, None)
+        return room
+    tail.capacity_waiters.append(room)
+    if tail.is_unwritten:
+        _settle_soon(tail)      # the driver waits, so it will not come to write_short()
+    return room
+
+
 cdef object _misplaced(ReplicaLogBase tail, first):
     return InternalError(f"cannot append operation {first}: the log ends at index {tail._writer.next_index - 1}")
 
@@ -270,7 +275,7 @@ cdef int _settle(ReplicaLogBase tail) except -1:
         if not tail.is_settling and pending[0][TOKEN] is not None:
             _arm(tail, pending[0][TOKEN])
     elif isinstance(failure, NoSpace):
-        tail._cut_pending()
+        tail._report_drop()
     else:
         del pending[:]
         tail.events.failed(failure)

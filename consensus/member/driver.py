@@ -48,6 +48,7 @@ from consensus.raft.effects import Effect
 from consensus.raft.inputs import (
     Input,
     LeaderLost,
+    LogCut,
     LogDurable,
     Propose,
     Retime,
@@ -67,6 +68,10 @@ from kudu_storage.former_names import logger_name
 _log = logging.getLogger(logger_name(__name__))
 # Per-batch inputs, for which the clock's last reading suffices: on a leader it is at most a heartbeat old.
 _TIMELESS: Final = frozenset({UpdateRequest, UpdateResponse, LogDurable, Sent})
+
+
+class _Dropped:
+    """Becomes a LogCut at its turn, because the inputs before it may append further operations (log_port.L5)."""
 
 
 class Driver(DriverBase):
@@ -93,7 +98,7 @@ class Driver(DriverBase):
         self._owner = owner
         self._stamp = stamp
         self.on_corruption: Callable[[KuduStorageError, str], None] = lambda error, peer: None
-        self._inputs: deque[Input | Proposals] = deque()
+        self._inputs: deque[Input | Proposals | _Dropped] = deque()
         self._proposals: Proposals | None = None    # the last of the inputs, if it may still grow
         self._unappended: list[Call] | None = None    # of the batch between the inputs and the log
         self._blocked: Future[Any] | None = None
@@ -147,12 +152,16 @@ class Driver(DriverBase):
             self._transport.coalesce_heartbeats(self, timing)
         self.feed(Retime(timing))
 
-    def feed(self, event: Input) -> None:
+    def feed(self, event: Input | _Dropped) -> None:
         """Queue an input, and process it at once if the driver is free."""
         self._proposals = None
         self._inputs.append(event)
         if not self._running and self._blocked is None:
             self._run()
+
+    def dropped(self) -> None:
+        """Handle the notice that a full disk has dropped the queued appends."""
+        self.feed(_Dropped())
 
     def received(self, sender: str, message: Any, call: object) -> None:
         """Handle a message, or the notice that one could not be sent. Implements ports.Deliver."""
@@ -233,6 +242,8 @@ class Driver(DriverBase):
                     event = self._as_input(event)
                     clock = event.last_timestamp
                 else:
+                    if kind is _Dropped:
+                        event = LogCut(self._log.cut_dropped())
                     clock = self._clock.timestamp() if raft.state.leadership is not None else self._reading()
                 if effects := raft.step(event, now_us, self._random.draw(), clock):  # type: ignore[arg-type]
                     self._perform_effects(effects, 0)

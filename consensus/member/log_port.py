@@ -9,9 +9,10 @@ L2  The loop's thread never reads, syncs or renames. Appends are queued for the 
     which costs less than waking a thread: the loop makes it after sending its messages.
 L3  Truncation is logical and writes nothing. The next operation with a lower index voids those above it. After a crash
     before that, the truncated operations reappear, which Raft allows.
-L4  When the disk is full, all queued appends fail in order, and the first lost index is reported once (`Events.cut`).
-L5  Until that report, later appends fail with them. The writer decides this under its mutex, not by the index: after
-    a dropped replacement, the next index fits behind an operation that was to be replaced.
+L4  When the disk is full, all queued appends fail in order, which is reported once (`Events.dropped`).
+L5  Until the core learns of that (`cut_dropped`), later appends fail with them. The writer decides this under its
+    mutex, not by the index: after a dropped replacement, the next index fits behind an operation that was to be
+    replaced.
 """
 from __future__ import annotations
 
@@ -46,7 +47,7 @@ class Events(NamedTuple):
     """The log's callbacks. They are called from the loop, never during an append."""
 
     durable: Callable[[int], None]
-    cut: Callable[[int], None]
+    dropped: Callable[[], None]
     failed: Callable[[KuduStorageError], None]
 
 
@@ -56,7 +57,8 @@ class ReplicaLog(ReplicaLogBase):
     def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks,
                  encode_config: Callable[[Config], bytes], decode_config: Callable[[bytes, int], Config]) -> None:
         super().__init__(log, loop, marks)
-        log.writer.follows_tokens = True    # the core learns of each loss through Events.cut
+        log.writer.follows_tokens = True    # the core learns of each loss through Events.dropped
+        self._has_reported_drop = False
         self._encode_config = encode_config
         self._decode_config = decode_config
         self._found: tuple[tuple[int, int, int], Slice] | None = None       # the last arguments and result of read()
@@ -102,13 +104,18 @@ class ReplicaLog(ReplicaLogBase):
         if self._fd >= 0:
             self._writer.hurry()
 
-    def _cut_pending(self) -> None:
-        first = min(p.first for p in self._pending)
-        self._pending.clear()
-        self._found = None
+    def _report_drop(self) -> None:
         self._wake_capacity_waiters()
-        self._marks.cut(first - 1)
-        self.events.cut(first - 1)
+        if not self._has_reported_drop:
+            self._has_reported_drop = True
+            self.events.dropped()
+
+    def cut_dropped(self) -> int:
+        after = min(p.first for p in self._pending) - 1
+        self._pending.clear()
+        self._found, self._has_reported_drop = None, False
+        self._marks.cut(after)
+        return after
 
     # -- reading -------------------------------------------------------------------------------------------------------
     @property

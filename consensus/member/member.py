@@ -25,7 +25,7 @@ from consensus.member.rounds import Call, fail_calls
 from consensus.member.waiters import Ask, completed
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft
-from consensus.raft.inputs import Input, LogCut, ReadBarrier
+from consensus.raft.inputs import Input, ReadBarrier
 from consensus.raft.refusals import Refusal
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
@@ -82,7 +82,7 @@ class Member(MemberBase):
         except BaseException:
             self.port.close()
             raise
-        self.port.events = Events(self.driver.durable, self._cut, owner.failed)
+        self.port.events = Events(self.driver.durable, self.driver.dropped, owner.failed)
         self._loop = loop
         self._names = transport.names
         self._now_us = clock.now_us
@@ -201,9 +201,6 @@ class Member(MemberBase):
             token.set_result(refusal)
 
     # -- callbacks of the log port -------------------------------------------------------------------------------------
-    def _cut(self, after: int) -> None:
-        self.driver.feed(LogCut(after))
-
     def _encode_config(self, config: Config) -> bytes:
         return config_record(self.tablet_id, self.raft.state.configs.committed, config, self._names)
 

@@ -113,6 +113,9 @@ class Log(Protocol):
 
     def truncate(self, batch: int, after: int) -> None: ...
 
+    def cut_dropped(self) -> int:
+        """Forget the appends that a full disk has dropped, and return the last index that is left."""
+
     def write_short(self) -> None:
         """Write the queued appends now if that is cheaper than waking a thread. Called once all effects are performed.
         """

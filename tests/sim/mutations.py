@@ -256,7 +256,7 @@ LOG = [
     Mutation("W6", "flush() does not report earlier failed appends", "kudu_storage/wal/log/backend.py",
              "        self.writer.flush(timeout)\n        self.writer.raise_if_lost()\n", "        self.writer.flush(timeout)\n", "",
              "tests/crash/test_log_faults.py", ""),
-    Mutation("W6", "a waiter is not notified of a full disk", "consensus/member/log_port.py", "        self.events.cut(first - 1)\n", "", "",
+    Mutation("W6", "a waiter is not notified of a full disk", "consensus/member/log_port.py", "            self.events.dropped()\n", "", "",
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("W7", "a segment header's length is not checked", "kudu_storage/wal/reader.py", "    if size > SEGMENT_HEADER_BYTES_MAX:\n        raise LimitExceeded(f\"segment header",
              "    if False:\n        raise LimitExceeded(f\"segment header", "", "tests/fuzz/test_segment_fuzz.py tests/unit/wal/test_segment_reader.py", ""),

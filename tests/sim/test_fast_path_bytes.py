@@ -24,7 +24,7 @@ from consensus.member.driver import Driver
 from consensus.member.log_marks import LogMarks
 from consensus.member.log_port import Events, ReplicaLog
 from consensus.raft import Raft, Recovered, voters
-from consensus.raft.inputs import LogCut, Quiesce, ReadBarrier, Transfer
+from consensus.raft.inputs import Quiesce, ReadBarrier, Transfer
 from consensus.transport import Endpoint
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -97,7 +97,7 @@ class Node(FakeOwner):
         self.driver = driver = Driver(
             Raft(name, Recovered(voters(*NAMES)), timing), self.loop, clock=self, random=self, log=self.port,
             metadata=self, transport=self.transport, machine=self.machine, callers=self, owner=self)
-        self.port.events = Events(driver.durable, lambda after: driver.feed(LogCut(after)), driver.fail)
+        self.port.events = Events(driver.durable, driver.dropped, driver.fail)
 
     def start_call(self, to, *call) -> None:
         self.cables[to].start_call(*call)

@@ -152,9 +152,10 @@ class FakeOwner:
 class Bench:
     """A driver on fake ports, in a running event loop (best one of virtual time)."""
 
-    def __init__(self, recovered: Recovered | None = None, timing: Timing | None = None, *, start: bool = True) -> None:
+    def __init__(self, recovered: Recovered | None = None, timing: Timing | None = None, *, start: bool = True,
+                 log: Any = None) -> None:
         self.said: list[str] = []
-        self.log = FakeLog(self.said)
+        self.log = log or FakeLog(self.said)
         self.metadata = FakeMetadata(self.said)
         self.transport = FakeTransport(self.said)
         self.machine = FakeMachine(self.said)

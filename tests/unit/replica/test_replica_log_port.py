@@ -10,12 +10,14 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from support.tablet.fake_ports import Bench
 
 from consensus.member._log_port import SLOW_DISK_S, SLOW_WRITE_S, Proposed
 from consensus.member.log_marks import LogMarks
 from consensus.member.log_port import Events, ReplicaLog
 from consensus.member.ports import Slice
 from consensus.raft import Config, Kind, Run, voters
+from consensus.raft.messages import UpdateRequest
 from consensus.transport import LogBatches
 from consensus.transport.configs import config_record, record_config
 from consensus.transport.names import Names
@@ -23,6 +25,7 @@ from kudu_storage import Log
 from kudu_storage._native.encoding import codec
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage._native.wal.operations import look, operations
+from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InternalError
 
 NAMES = Names("ab")
@@ -55,7 +58,8 @@ class Port:
             self.log.writer.write_by_hand()
         self.loop = TimedLoop()
         self.notified: list[Any] = []
-        events = Events(lambda batch: self.notified.append(batch), lambda after: self.notified.append(f"cut {after}"),
+        events = Events(lambda batch: self.notified.append(batch),
+                        lambda: self.notified.append(f"cut {self.port.cut_dropped()}"),
                         lambda error: self.notified.append(type(error).__name__))
         self.port = ReplicaLog(self.log, cast(asyncio.AbstractEventLoop, self.loop), LogMarks(), self._encode,
                             lambda record, index: record_config(record, index, NAMES))
@@ -298,6 +302,39 @@ def test_nothing_is_appended_after_a_replacement_that_a_full_disk_has_dropped(po
         assert p.notified == [1, "cut 1"]
         assert [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2), (1, 3)]
     ported(test)
+
+
+@pytest.mark.parametrize("waits_for", ["the queue", "its term"])
+def test_a_driver_that_waits_appends_nothing_behind_dropped_operations(ported: Any, waits_for: str) -> None:
+    async def test(p: Port) -> None:
+        def update(term: int, preceding: OpId, size_bytes: int = 1) -> None:
+            index = preceding.index + 1
+            source.truncate_after(preceding.index)
+            source.term = term
+            source.append(bytes(size_bytes)).wait()
+            bench.driver.feed(UpdateRequest("b", term, preceding, 0, (Run(term, index, index),),
+                                            payload=LogBatches(source.read_batches(index, index, 1 << 20))))
+
+        bench = Bench(log=p.port)
+        p.port.events = Events(bench.driver.durable, bench.driver.dropped, bench.driver.fail)
+        with Log.open(Path(p.log.path).parent / "source", create=True) as source:
+            update(1, OpId(0, 0))
+            update(1, OpId(1, 1))
+            await p.write()
+            update(2, OpId(1, 1))
+            await bench.wrote()
+            update(3 if waits_for == "its term" else 2, OpId(2, 2), 2000)
+            p.disk.fail("write", 1, errno.ENOSPC)
+            await p.write()
+            if waits_for == "its term":
+                await bench.wrote()
+            await p.write()
+            assert [(e.term, e.index) for e in p.log.read()] == [(1, 1), (1, 2)]
+            assert bench.driver.failure is None and bench.raft.state.terms.last_index == 1
+            update(source.term, OpId(1, 1))
+            await p.write()
+            assert [(e.term, e.index) for e in p.log.read()] == [(1, 1), (source.term, 2)]
+    ported(test, queue_size="1KiB")
 
 
 @pytest.mark.parametrize("kind", [Kind.DATA, Kind.NO_OP])
