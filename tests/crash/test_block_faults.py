@@ -2,6 +2,8 @@
 from __future__ import annotations
 
 import errno
+import gc
+import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -238,3 +240,22 @@ def test_a_directory_that_is_gone_when_opening_has_failed_and_the_others_go_on(t
             with pytest.raises(DirectoryFailed, match="root1/data"):
                 manager.check_group([uuids[1]])
             manager.check_group([uuids[0], uuids[2]])
+
+
+@pytest.mark.parametrize(("kind", "call"), [("log", "open"), ("log", "write"), ("file", "open")])
+def test_a_full_directory_leaves_no_error_that_holds_the_writers_rowsets(kind: str, call: str, tmp_path: Path) -> None:
+    def flush() -> weakref.ref:
+        rowset = set()
+        with manager.transaction() as transaction:
+            disk.fail(call, 1, errno.ENOSPC)
+            transaction.create_block().append(b"x")
+            transaction.commit()
+        return weakref.ref(rowset)
+
+    disk = RecordingDisk()
+    with open_block_manager(data_roots(tmp_path, kind, 2), disk=disk) as manager:
+        gc.disable()
+        try:
+            assert flush()() is None
+        finally:
+            gc.enable()

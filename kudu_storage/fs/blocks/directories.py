@@ -12,15 +12,16 @@ is still read, but not written to. Thread-safe. Does blocking I/O.
 """
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import os
 import random
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
@@ -56,6 +57,7 @@ _AFTER_FAILURE = ("mount or repair the disk, then close and reopen all tablets o
                   "affected tablets from a copy; tablets without blocks in this directory keep running")
 # The errors that indicate a failed disk, not just a failed call (Kudu's Status::IsDiskFailure).
 _FAILURES: Final = frozenset({errno.EIO, errno.ENODEV, errno.ENXIO, errno.EROFS})
+_Placed = TypeVar("_Placed")
 _NO_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 # Local file systems have 4 KiB; network storage has as much as it likes to send at once.
 _FS_BLOCK_BYTES_MIN: Final = 512
@@ -187,6 +189,14 @@ class DataDirectories:
                 members[0], members[1] = members[1], members[0]
             members.sort(key=DataDirectory.is_full)
         return members
+
+    def place(self, group: Sequence[str] | None, attempt: Callable[[DataDirectory], _Placed]) -> _Placed:
+        """Try the group's candidates until one raises no NoSpace."""
+        *preferred, last = self.candidates(group)
+        for directory in preferred:
+            with contextlib.suppress(NoSpace):      # A stored error would hold its callers' rowsets and their blocks.
+                return attempt(directory)
+        return attempt(last)
 
     def renewed_group(self, group: Sequence[str]) -> tuple[str, ...]:
         """Return the group for a tablet's next blocks, with one more directory if none of the others has space.

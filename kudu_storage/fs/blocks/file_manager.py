@@ -24,7 +24,6 @@ from kudu_storage.errors import (
     DirectoryFailed,
     DiskError,
     InvalidArgument,
-    NoSpace,
     NoSuchBlock,
 )
 from kudu_storage.fs.blocks.block_ids import block_name
@@ -150,14 +149,7 @@ class FileBlockManager(BlockStore):
     # -- BlockManager --------------------------------------------------------------------------------------------------
     def create_block(self, group: Sequence[str] | None = None) -> FileWritableBlock:
         self._check_writable()
-        trouble: NoSpace | None = None
-        for directory in self.directories.candidates(group):
-            try:
-                return self._create_in(directory)
-            except NoSpace as error:
-                trouble = error
-        assert trouble is not None
-        raise trouble
+        return self.directories.place(group, self._create_in)
 
     def _create_in(self, directory: DataDirectory) -> FileWritableBlock:
         directory.check_place()

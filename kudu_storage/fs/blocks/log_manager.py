@@ -154,29 +154,20 @@ class LogWritableBlock:
 
     def _write(self, view: memoryview) -> None:
         if self._container is None:
-            self._take_place()
+            self._manager.directories.place(self._group, self._take_place)
         self._write_here(view)
 
-    def _take_place(self) -> None:
-        """Reserve a container in the first directory with enough space, and write the buffered data to it."""
-        trouble: NoSpace | None = None
-        for directory in self._manager.directories.candidates(self._group):
-            try:
-                container = self._manager.reserve(directory)
-            except NoSpace as error:
-                trouble = error
-                continue
-            self._container, self._start = container, container.next_offset
-            try:
-                self._fd = container.open_data()
-                self._write_here(memoryview(self._buffer))
-            except NoSpace as error:
-                trouble = error
-                self._leave()
-                continue
-            self._buffer = bytearray()
-            return
-        raise trouble or InternalError("no data directory is available for a new block")
+    def _take_place(self, directory: DataDirectory) -> None:
+        """Reserve a container in the directory, and write the buffered data to it."""
+        container = self._manager.reserve(directory)
+        self._container, self._start = container, container.next_offset
+        try:
+            self._fd = container.open_data()
+            self._write_here(memoryview(self._buffer))
+        except NoSpace:
+            self._leave()
+            raise
+        self._buffer = bytearray()
 
     def _leave(self) -> None:
         """Release a container that has run out of space."""
