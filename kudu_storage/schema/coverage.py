@@ -25,16 +25,28 @@ def partitions_of(one: RangeHashSchema) -> Iterator[Partition]:
 
 def missing_partitions(rules: PartitionSchema, partitions: Iterable[Partition]) -> list[Partition]:
     """Return the hash buckets that are missing from the ranges of these partitions."""
-    present: defaultdict[tuple[bytes, bytes], set[tuple[int, ...]]] = defaultdict(set)
-    for partition in partitions:
-        present[partition.range_bounds].add(partition.hash_buckets)
     missing: list[Partition] = []
-    for (lower, upper), buckets in present.items():
+    for (lower, upper), buckets in _buckets_by_range(partitions).items():
         dimensions = rules.dimensions_at(lower)
         if len(buckets) < math.prod(dimension.bucket_count for dimension in dimensions):
             missing += (one for one in partitions_of(RangeHashSchema(lower, upper, dimensions))
                         if one.hash_buckets not in buckets)
     return missing
+
+
+def are_whole_ranges(rules: PartitionSchema, partitions: Iterable[Partition]) -> bool:
+    """Return whether these partitions are exactly the hash buckets of ranges that do not overlap."""
+    present = _buckets_by_range(partitions)
+    return not any(itertools.starmap(ranges_overlap, itertools.pairwise(sorted(present)))) and all(
+        buckets == set(itertools.product(*(range(one.bucket_count) for one in rules.dimensions_at(lower))))
+        for (lower, _), buckets in present.items())
+
+
+def _buckets_by_range(partitions: Iterable[Partition]) -> dict[tuple[bytes, bytes], set[tuple[int, ...]]]:
+    present: defaultdict[tuple[bytes, bytes], set[tuple[int, ...]]] = defaultdict(set)
+    for partition in partitions:
+        present[partition.range_bounds].add(partition.hash_buckets)
+    return present
 
 
 def has_gaps(partitions: Iterable[Partition]) -> bool:

@@ -8,6 +8,8 @@
      added.
  T5  A hash bucket that the catalog has lost gets a stand-in, which fails every operation that needs it. Otherwise a
      scan would return a part of the table as if it were all.
+ T6  A map takes several RPCs, between which a range may be added or dropped. So tablets that do not fit the metadata
+     are listed again, until two lists are equal.
 """
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.errors import KuduTimedOut
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
-from kudu_storage.schema.coverage import missing_partitions
+from kudu_storage.schema.coverage import are_whole_ranges, missing_partitions
 from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 
 _LEADER: Final = 1              # kudu.consensus.RaftPeerPB.Role
@@ -124,12 +126,7 @@ class Locations:
     async def _load(self, table: TableInfo, deadline: Deadline) -> TabletMap:
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
-        tablets: dict[str, Tablet] = {}
-        async for response in location_pages(self._masters, table.id, deadline):
-            for tablet in _tablets_of(response, len(tablets)):
-                tablets.setdefault(tablet.id, tablet)
-        found = [*tablets.values()]
-        table = await self._described_again(table, deadline)
+        table, found = await self._list(table, deadline)
         if missing := missing_partitions(table.partition_schema, (tablet.partition for tablet in found)):
             found += (Tablet(_MISSING + partition.start.hex(), 0, partition, (), None) for partition in missing)
             found.sort(key=lambda tablet: tablet.partition.start)
@@ -137,6 +134,18 @@ class Locations:
             tablet.number = number
         self._maps[table.id] = made = TabletMap(table, found, asked_at)
         return made
+
+    async def _list(self, table: TableInfo, deadline: Deadline) -> tuple[TableInfo, list[Tablet]]:
+        tablets: dict[str, Tablet] = {}
+        while True:     # T6
+            earlier, tablets = tablets, {}
+            async for response in location_pages(self._masters, table.id, deadline):
+                for tablet in _tablets_of(response, len(tablets)):
+                    tablets.setdefault(tablet.id, tablet)
+            table = await self._described_again(table, deadline)
+            if tablets.keys() == earlier.keys() \
+                    or are_whole_ranges(table.partition_schema, (tablet.partition for tablet in tablets.values())):
+                return table, [*tablets.values()]
 
     async def _described_again(self, table: TableInfo, deadline: Deadline) -> TableInfo:
         request = pb.GetTableSchemaRequestPB()
