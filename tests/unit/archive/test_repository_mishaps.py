@@ -15,7 +15,7 @@ from kudu_storage.archive import access
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.hybrid_time import TimeAsGiven
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.errors import InvalidArgument, MissingOperations, MissingSegment
+from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment
 
 pytestmark = pytest.mark.slow
 both_kinds = pytest.mark.parametrize("kind", ["log", "tablet"])
@@ -133,6 +133,23 @@ def test_the_archive_does_not_undo_a_truncation_that_only_the_backup_has_seen(ke
     assert shop.restored() == kept
     shop.write(9)
     assert shop.restored() == [*kept, 9]
+
+
+def test_unreadable_segments_do_not_make_a_truncated_timeline_the_end_of_the_log():
+    shop = Service("log")
+    shop.write(1, 2, 3, 4)
+    with shop.open() as log:
+        log.truncate_after(1)
+    shop.write(5)
+    shop.back_up()
+    shop.write(6)
+    shop.lose()
+    first, *later = sorted(Path("safe").glob("*.2/wal-*"))
+    first.unlink()      # as if it had expired
+    for segment in later:
+        segment.write_bytes(b"\xff" * segment.stat().st_size)
+    with pytest.raises(CorruptionError):
+        shop.restored()
 
 
 @pytest.mark.parametrize("kept", [0, 1])

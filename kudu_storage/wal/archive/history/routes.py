@@ -113,7 +113,10 @@ def _predates_truncation(branch: Branch, start: LogEnd) -> bool:
     """Return whether the branch goes on with an operation that the log had removed before it was backed up."""
     following = branch.find(start.last.index + 1) if start.removed_writer_ids else None
     outline = None if following is None else branch.outline(following.sequence)
-    return outline is not None and outline.writer_id in start.removed_writer_ids
+    if outline is None or outline.writer_id not in start.removed_writer_ids:
+        return False
+    # If the branch has removed it too, only an unreadable segment has joined it to that timeline (branches.H3).
+    return not any(cut.has_removed(outline.writer_id, start.last.index + 1) for cut in branch.truncations)
 
 
 def _fit(branch: Branch, start: LogEnd, sequence: int) -> Fit:
