@@ -11,17 +11,16 @@ C3  A consumer whose file is corrupt, or missing although the manifest names it,
 from __future__ import annotations
 
 import _thread
-import contextlib
 import errno
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.common.arguments import text
-from kudu_storage.common.disk_errors import disk_error
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
@@ -56,33 +55,19 @@ def consumer_path(directory: str, name: str) -> str:
 
 def consumer_file(directory: str, name: str) -> NumberFile:
     """Read a consumer's file, which may be missing. Raises DiskError."""
-    path = consumer_path(directory, name)
-    try:
-        return NumberFile(path)
-    except OSError as cause:
-        raise disk_error("cannot read the consumer's position", cause, path) from cause
+    return NumberFile(consumer_path(directory, name))
 
 
 def consumer_names(directory: str) -> list[str]:
     """Return the sorted names of a log's consumers, also of those whose files are lost (C3). Raises DiskError."""
-    with _reading("the log's directory", directory):
+    with disk_errors("cannot read the log's directory", directory):
         names = {name.removeprefix(_PREFIX) for name in os.listdir(directory) if name.startswith(_PREFIX)}
     return sorted(filter(_NAME.fullmatch, names | recorded_consumers(directory)))
 
 
 def consumer_files(directory: str) -> dict[str, NumberFile]:
     """Read the files of a log's consumers, by name. Raises DiskError."""
-    names = consumer_names(directory)
-    with _reading("the positions of the log's consumers", directory):
-        return {name: NumberFile(consumer_path(directory, name)) for name in names}
-
-
-@contextlib.contextmanager
-def _reading(what: str, directory: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise DiskError(f"cannot read {what}: {error.strerror}", path=error.filename or directory) from error
+    return {name: consumer_file(directory, name) for name in consumer_names(directory)}
 
 
 def lags_of(files: dict[str, NumberFile], first_index: int, last_index: int) -> dict[str, ConsumerLag]:

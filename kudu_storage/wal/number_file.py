@@ -16,6 +16,7 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.in_place import is_on_btrfs, write_in_place
+from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.presence import exists
 
@@ -30,6 +31,7 @@ class NumberFile:
     """`number` is 0 while the file is missing or has no intact record. Use it from one thread at a time.
 
     `details` are the bytes that were written with this number. They are empty if a crash has torn them.
+    Reading raises DiskError.
     """
 
     def __init__(self, path: str) -> None:
@@ -93,6 +95,8 @@ def _read(path: str) -> tuple[int, int, bytes]:
             details, checksum = file.read(size), file.read(4)
     except FileNotFoundError:
         return 0, 0, b""
+    except OSError as cause:
+        raise disk_error("cannot read the file", cause, path) from cause
     records = [data[place:place + _RECORD_BYTES] for place in _PLACES]
     count, number = max((_FIELDS.unpack_from(record) for record in records
                          if record[_FIELDS.size:] == _checksum(record[:_FIELDS.size])), default=(0, 0))

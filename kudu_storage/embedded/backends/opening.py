@@ -159,16 +159,15 @@ def _open_files(roots: ServerRoots, tablet_id: str, disk: Disk | None, options: 
     files = roots.tablet(tablet_id)
     disk = disk_for_owner_of(roots.wal_root / INSTANCE) if disk is None else disk
     tenant = open_tenant(roots, tablet_id, disk=disk)
-    try:
+    with contextlib.ExitStack() as undo:
+        undo.enter_context(tenant)
         superblock = openable_superblock(files, uuid)
         check_group(superblock, tenant.directories, roots)
         _warn_if_overruled(settings.history_seconds, superblock)
         log = Log.open(files.wal_dir, tablet_id=files.tablet_id, schema=superblock.schema,
                        schema_version=superblock.schema_version, disk=disk, **log_options(options))
-    except BaseException:
-        tenant.close()
-        raise
-    sink = WalSink(log, cmeta_of(files), uuid, tenant, disk)
+        sink = WalSink(undo.enter_context(log), cmeta_of(files), uuid, tenant, disk)
+        undo.pop_all()
     blocks = tenant.blocks
     try:
         assert files.superblock_path is not None

@@ -152,8 +152,10 @@ class DataDirectories:
 
     @property
     def dir_type(self) -> str:
-        """"log" or "file"; all directories agree."""
-        return next(directory.dir_type for directory in self.all if directory.failure is None)
+        """"log" or "file"; all directories agree. Raises DirectoryFailed if all have failed."""
+        directory = (self.healthy() or self.all)[0]
+        directory.check()
+        return directory.dir_type
 
     @property
     def count(self) -> int:

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage.errors import Collected, NoSpace
+from kudu_storage.errors import Collected, DiskError, NoSpace
 from kudu_storage.fs.files.byte_locks import read_beside_locks
 from kudu_storage.wal.anchors import Anchor, AnchorInfo, AnchorKind, AnchorRegistry
 from kudu_storage.wal.lock_space import PARTICIPANT_BYTES
@@ -147,11 +147,13 @@ class SharedAnchorRecord(AnchorRecord):
             with self._files.locks.holding(Lock.RETENTION):
                 if self._is_lowest(index):
                     self._files.page.store(Cell.LOWEST_ANCHOR, min(index, (1 << 63) - 1))
-                    AnchorRecord(self._files.path, self._disk).note(index)
+                    with contextlib.suppress(DiskError):
+                        AnchorRecord(self._files.path, self._disk).note(index)
 
     def close(self) -> None:
         if not self._files.page.load(Cell.LOWEST_ANCHOR) and not self._files.participants.has_others():
-            AnchorRecord(self._files.path, self._disk).close()
+            with contextlib.suppress(DiskError):
+                AnchorRecord(self._files.path, self._disk).close()
 
     def _is_lowest(self, index: int) -> bool:
         return not 0 < self._files.page.load(Cell.LOWEST_ANCHOR) <= index
