@@ -45,6 +45,7 @@ from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
 
 LONG_TIMEOUT_S: Final = 600.0       # for the calls that read an entire state
 _STATUS_S: Final = 2.0
+_HANDOVER_S: Final = 4.0
 _PAUSE_S: Final = 0.1
 _PASSING: Final = ("CHANGE_PENDING", "TRANSFERRING", "PEER_IS_LEADER")       # reasons of RequestDenied
 
@@ -160,7 +161,7 @@ class AdminCalls:
     async def atransfer(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> str:
         """Like `transfer()`, for asyncio."""
         async with _limited(timeout) as causes:
-            return await self._transfer(to, causes)
+            return str((await self._at(None, causes, "transfer", await self._successor(to, causes)))[1])
 
     async def asnapshot(self, member: str | None = None, timeout: Duration | None = LONG_TIMEOUT_S) -> OpId:
         """Like `snapshot()`, for asyncio."""
@@ -213,7 +214,7 @@ class AdminCalls:
                 with contextlib.suppress(KuduStorageError):
                     await session.command(address, _STATUS_S, "end_backup", token)
 
-    async def _transfer(self, to: str | None, causes: list[str]) -> str:
+    async def _successor(self, to: str | None, causes: list[str]) -> str:
         """A successor must first have applied what is committed now, or writes would wait for its state machine."""
         _, leader = await self._find(None, causes)
         while to != leader.name:
@@ -223,11 +224,10 @@ class AdminCalls:
                 raise RequestDenied(f"{to} is not a voter" if to else "there is no other voter", reason="NOT_A_VOTER")
             if ready := [one.name for one in others if one.is_voter and not one.problem
                          and (one.applied_index or 0) >= (leader.commit_index or 0)]:
-                to = ready[0]
-                break
+                return ready[0]
             causes[:] = [f"{one.name}: {one.problem or 'it has not applied all operations yet'}" for one in others]
             await asyncio.sleep(_PAUSE_S)
-        return str((await self._at(None, causes, "transfer", to))[1])
+        return leader.name
 
     async def _at(self, member: str | None, causes: list[str], *command: Any) -> tuple[str, Any]:
         """Run a command on a member, or on whichever leads. Returns its address and the result."""
@@ -241,7 +241,10 @@ class AdminCalls:
                     raise
                 causes[:] = [error.detail]
                 if isinstance(error, RequestDenied) and error.reason == "PEER_IS_LEADER":       # It is to be removed.
-                    await self._transfer(None, causes)
+                    successor = await self._successor(None, causes)
+                    with contextlib.suppress(TimeoutError):     # The successor may crash before its election.
+                        async with asyncio.timeout(_HANDOVER_S):
+                            await self._at(None, causes, "transfer", successor)
             await asyncio.sleep(_PAUSE_S)
 
     async def _find(self, member: str | None, causes: list[str], *, is_asked: bool = False

@@ -154,6 +154,20 @@ async def test_an_explicit_change_makes_no_voter_of_a_member_that_does_not_work(
 
 
 @in_loop
+async def test_the_removal_of_a_leader_repeats_a_handover_that_was_lost(tmp_path):
+    async with Operated(tmp_path) as group, group.client() as client:
+        leader = group.replicas[(await healthy(client)).leader]
+
+        async def lose_handover(_):
+            del leader._admin._transfer
+            await asyncio.Event().wait()
+
+        leader._admin._transfer = lose_handover
+        await client.aremove(leader.name, timeout=10)
+        assert leader.name not in (await group.leader()).status().config.voters
+
+
+@in_loop
 async def test_a_member_that_is_elected_during_its_removal_hands_the_leadership_over(tmp_path):
     async with Operated(tmp_path) as group, group.client() as client:
         leader = group.replicas[(await healthy(client)).leader]
