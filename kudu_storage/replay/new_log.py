@@ -3,6 +3,7 @@
 G1  The new log has the same id, indexes and timestamps.
 G2  Its consumers are at their positions in the backup, or at the log's end if that is earlier. So they get the entries
     since the backup again, and miss none. A surviving directory adds those that were created or moved back since.
+    Their positions count only up to its later truncations, after which the indexes stand for other entries.
 G3  Encrypted segments are written under new file keys (files/encryption.E1) and one server key, whichever they had.
 """
 from __future__ import annotations
@@ -18,6 +19,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
@@ -34,7 +36,7 @@ from kudu_storage.protos import pb
 from kudu_storage.replay.output_directory import OutputDirectory
 from kudu_storage.replay.point_in_time import LeftOut
 from kudu_storage.wal.consumer_positions import consumer_file, consumer_files, consumer_names, consumer_path
-from kudu_storage.wal.lineage import TRUNCATIONS_NAME, Truncation
+from kudu_storage.wal.lineage import TRUNCATIONS_NAME, Truncation, read_truncations
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
@@ -95,7 +97,11 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
         for name, position in _positions(backup, surviving).items():
             NumberFile(consumer_path(staging, name)).write(
                 position if truncation is None else min(position, truncation.kept_index + 1), disk)
-        new = _cut_and_verify(staging, out.path, at, check_end)
+        with Log.open(staging) as log:
+            indexes, left_out = _cut_and_verify(log, out.path, at, check_end)
+            if surviving is not None:
+                _move_back(log, set(log.consumers()) - set(consumer_names(str(backup))), surviving)
+            new = NewLog(out.path, indexes, {name: lag.position for name, lag in log.consumers().items()}, left_out)
         if exists(record := os.path.join(staging, TRUNCATIONS_NAME)):       # The source itself was not truncated.
             disk.unlink(record)
             disk.sync_dir(staging)
@@ -122,19 +128,31 @@ def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:
     return positions
 
 
-def _cut_and_verify(directory: str, out: str, at: int | None, check_end: Callable[[int], None]) -> NewLog:
-    with Log.open(directory) as log:
-        indexes, left_out = range(log.first_index, log.last.index + 1), None
-        check_end(log.get(indexes[-1]).timestamp)
-        if at is not None:
-            first_timestamp = log.get(indexes[0]).timestamp
-            indexes = indexes[:bisect_left(indexes, at, key=lambda index: log.get(index).timestamp)]
-            if not indexes:
-                raise MissingOperations(f"the log has no entry before the requested time {time_text(at)}: its first is "
-                                        f"at {time_text(first_timestamp)}", advice="a later time, or an earlier backup")
-            if indexes.stop <= log.last.index:
-                left_out = LeftOut(indexes.stop, log.get(indexes.stop).timestamp, log.last.index)
-            log.truncate_after(indexes[-1])
-        if (count := sum(map(len, log.payload_blocks()))) != len(indexes):
-            raise Contradiction(f"the rebuilt log has {count} entries instead of {len(indexes)}", path=out)
-        return NewLog(out, indexes, {name: lag.position for name, lag in log.consumers().items()}, left_out)
+def _move_back(log: Log, names: set[str], surviving: Path) -> None:
+    """G2."""
+    if not names:
+        return
+    with disk_errors("cannot read the log's truncations", str(surviving)):
+        cuts = [cut for cut in read_truncations(str(surviving)) if cut.timestamp >= log.get(log.last.index).timestamp]
+    limit = max(min((cut.kept_index for cut in cuts), default=log.last.index) + 1, log.first_index)
+    for name, lag in log.consumers().items():
+        if name in names and lag.position > limit:
+            log.reset_consumer(name, limit)
+
+
+def _cut_and_verify(log: Log, out: str, at: int | None, check_end: Callable[[int], None]
+                    ) -> tuple[range, LeftOut | None]:
+    indexes, left_out = range(log.first_index, log.last.index + 1), None
+    check_end(log.get(indexes[-1]).timestamp)
+    if at is not None:
+        first_timestamp = log.get(indexes[0]).timestamp
+        indexes = indexes[:bisect_left(indexes, at, key=lambda index: log.get(index).timestamp)]
+        if not indexes:
+            raise MissingOperations(f"the log has no entry before the requested time {time_text(at)}: its first is "
+                                    f"at {time_text(first_timestamp)}", advice="a later time, or an earlier backup")
+        if indexes.stop <= log.last.index:
+            left_out = LeftOut(indexes.stop, log.get(indexes.stop).timestamp, log.last.index)
+        log.truncate_after(indexes[-1])
+    if (count := sum(map(len, log.payload_blocks()))) != len(indexes):
+        raise Contradiction(f"the rebuilt log has {count} entries instead of {len(indexes)}", path=out)
+    return indexes, left_out

@@ -45,7 +45,9 @@ class NumberFile:
         """
         is_new = not self._count and not exists(self.path, follow_symlinks=False)
         try:
-            self._write(number, disk, sync, details)
+            # If its record becomes corrupt, a lowered number must not give way to the former one.
+            for _ in range(len(_PLACES) if sync and number < self.number else 1):
+                self._write(number, disk, sync, details)
         except DiskError:
             if is_new:
                 with contextlib.suppress(DiskError):

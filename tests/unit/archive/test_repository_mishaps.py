@@ -250,6 +250,19 @@ def test_a_surviving_log_supplies_the_consumers_that_were_created_or_moved_back_
         assert {name: lag.position for name, lag in log.consumers().items()} == {"ahead": 2, "back": 1, "new": 3}
 
 
+def test_a_consumer_from_after_a_truncation_does_not_skip_the_entries_that_a_restore_brings_back():
+    service = Service("log")
+    service.days(1, 2, 3)
+    before = moment()
+    with service.open() as log:
+        log.truncate_after(1)
+        log.append_many([b"8", b"9"]).wait()
+        log.consumer("new", from_index=4).close()
+    archive.restore("safe", "shop", "out", at=before, allow_short_log=True)
+    with Log.open("out") as log:
+        assert (log.last.index, log.consumers()["new"].position) == (3, 2)
+
+
 def test_a_restore_and_a_rebuild_of_a_tablet_name_the_consumers_that_its_new_log_lacks():
     service = Service("tablet")
     service.write(1)

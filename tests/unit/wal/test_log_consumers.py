@@ -170,6 +170,19 @@ def test_a_corrupt_position_repeats_entries_and_skips_none(tmp_path):
     assert found == {1, 4, 7}
 
 
+@pytest.mark.parametrize("offset", [0, 512])
+def test_a_corrupt_record_does_not_bring_back_the_position_from_before_a_truncation(tmp_path, offset):
+    with Log.open(tmp_path, create=True) as log:
+        fill(log, 9)
+        commit_up_to(log, 6)
+        log.truncate_after(2)
+        fill(log, 9)
+    with open(tmp_path / ".kudu-storage.consumer.mail", "r+b") as file:
+        os.pwrite(file.fileno(), b"\xff", offset)
+    with Log.open(tmp_path) as log:
+        assert log.consumers()["mail"].position == 3
+
+
 @pytest.mark.parametrize("shared", [False, True])
 @pytest.mark.parametrize("lose", [os.unlink, lambda path: os.truncate(path, 0)])
 def test_a_consumer_that_has_lost_its_position_misses_no_entry(tmp_path, caplog, shared, lose):

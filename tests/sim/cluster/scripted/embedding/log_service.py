@@ -105,7 +105,7 @@ class LogService(Service):
         model, kept = self.model, self.any_index()
         if kept >= len(model.content):
             return
-        self.anchors = [anchor for anchor in self.anchors if anchor.index <= kept or anchor.release()]
+        self.anchors = [anchor for anchor in self.anchors if anchor.index <= kept or not anchor.release()]
         with contextlib.suppress(Collected), self.log.anchor(kept, "truncation"), contextlib.ExitStack() as moves:
             for name, position in self._known_positions.items():
                 if position and position > kept + 1:
