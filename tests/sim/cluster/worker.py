@@ -106,6 +106,7 @@ def _simulate(directory: Path) -> NoReturn:
     if _tracer is not None:
         before_death.append(functools.partial(_save_coverage, directory))
     test = script.Script(directory) if _RUNS_SCRIPTS else None
+    os.environ["TMPDIR"] = str(directory)       # Else the files of other runs would change this one's course.
     journal.open_journal(directory)
     knobs.turn(plan.settings.knobs)
     messages.install()
