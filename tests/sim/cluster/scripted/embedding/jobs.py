@@ -2,17 +2,20 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import math
 import os
 import random
 import shutil
 import time
+import zlib
+from types import SimpleNamespace
 
 from support.files.encryption import forget_keys
 
 from kudu_storage import Log, archive, backup_directory, rebuild
-from kudu_storage.archive.stored import claims
+from kudu_storage.archive.stored import claims, packs
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.errors import (
     Collected,
@@ -43,6 +46,8 @@ class Jobs:
         (site.notes / f"{name}.pid").write_text(str(os.getpid()))
         claims._AGE_MAX_S = math.inf
         claims._has_ended = lambda _, pid: all(path.read_text() != str(pid) for path in site.notes.glob("*.pid"))
+        # An index has real paths and inodes, on which its size must not depend.
+        packs.zlib = SimpleNamespace(**{**vars(zlib), "compress": functools.partial(zlib.compress, level=0)})
         self.begin()
 
     def begin(self):
