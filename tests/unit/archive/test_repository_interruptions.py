@@ -1,12 +1,13 @@
 """A repository after an interrupted truncation, a truncation of unarchived entries, and two backups at once."""
 import itertools
 import secrets
+from pathlib import Path
 
 import pytest
 from support.models.backed_up_service import moment
 
 from kudu_storage import Log, archive, rebuild
-from kudu_storage.errors import DiskError, KuduStorageError, MissingOperations
+from kudu_storage.errors import DiskError, KuduStorageError, MissingOperations, MissingSegment
 from kudu_storage.wal import log_truncation
 
 pytestmark = pytest.mark.slow
@@ -52,6 +53,23 @@ def test_a_time_is_not_restored_without_entries_that_were_truncated_before_they_
         archive.restore("safe", "events", "refused", at=after)
     assert restored(at=after, allow_short_log=True) == restored("earlier", at=before, allow_short_log=True) == b"ab"
     assert "which a truncation removed" in " ".join(rebuild("events", "own", at=after)[0].notes)
+
+
+@pytest.mark.parametrize(("copied_count", "short_log"), [(0, b"abcd"), (1, b"abcd"), (2, b"abcd"), (3, b"abc")])
+def test_a_short_log_has_the_archived_entries_that_a_new_timeline_still_lacks(copied_count, short_log):
+    with Log.open("events", create=True, archive="safe") as log:
+        for payload in b"a", b"b", b"c", b"d":
+            log.append(payload)
+            log.flush_archive()
+            if payload == b"a":
+                archive.backup("events", "safe")
+        log.truncate_after(3)
+        log.append(b"x")
+    for segment in sorted(Path("safe").glob("*.2/wal-*"))[copied_count:]:
+        segment.unlink()
+    with pytest.raises(MissingSegment):
+        restored()
+    assert restored(allow_short_log=True) == short_log
 
 
 def test_of_two_backups_at_once_the_one_that_began_last_is_restored(monkeypatch):

@@ -7,6 +7,8 @@ F3  Among the others, a backup decides only by belonging to exactly one. A copy'
     directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
 F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation. The
     end of the older one is then not the log's end.
+F5  After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept,
+    the log before the truncation is the latest that the archive has, though not its end.
 """
 from __future__ import annotations
 
@@ -172,6 +174,8 @@ class History:
         """Return the route that says best why no branch which counts continues the backup."""
         left = self._not_ended(math.inf if until is None else until)
         best = min(reversed(routes), key=lambda route: (not route.is_of_source, route.fit, route.problem is None))
+        if earlier := self._before_truncation(best, until):
+            return earlier
         for other in self.branches:
             if best.fit != Fit.AFTER_GAP and other not in left \
                     and (route := route_of(other, best.start, until)).fit in (Fit.CONTINUES, Fit.BEHIND) \
@@ -195,7 +199,20 @@ class History:
                     and (until is None or until > own.end_timestamp):
                 raise self._fork("a newer history in the archive may have replaced the one of this backup",
                                  [route, other])
-        return route
+        return self._before_truncation(route, until) or route
+
+    def _before_truncation(self, route: Route, until: int | None) -> Route | None:
+        """F5."""
+        own = route.branch
+        for older in reversed(self.branches[:self.branches.index(own)] if route.is_cut else []):
+            if (cut := own.truncation_of(older)) is None:
+                continue
+            if (own.last and not own.last_index) \
+                    or any(own.last_index >= one.kept_index for one in own.truncations[own.truncations.index(cut):]):
+                break
+            if (earlier := route_of(older, route.start, until)).fit == Fit.CONTINUES and earlier.problem is None:
+                return replace(earlier, problem=route.problem, is_cut=True)
+        return None
 
     def _fork(self, what: str, routes: list[Route]) -> InvalidArgument:
         return self.fork_error(what, [route.branch for route in routes])
