@@ -211,7 +211,8 @@ def survey_files(listed: Sequence[SegmentFile], *, keeps_open: bool = False) -> 
     with contextlib.ExitStack() as opened:
         files = _open_all(listed, keeps_open, opened)
         if len(files) < len(listed):
-            raise NotFound("a segment of the backup or of the archive was removed while it was being read")
+            raise NotFound("a segment was removed while it was being read",
+                           advice="again, if log GC of a running service has removed it")
         survey = _arrange(files, None)
         opened.pop_all()
     return survey

@@ -110,12 +110,19 @@ class TabletService(Service):
             operations.append((kind, values))
             state = state.after(kind, values)
         is_atomic = self.rng.random() < 0.5
-        with self.changing(state), self.store.atomic_batch() if is_atomic else self.store.new_session() as batch:
+        with self.changing(state), self.store.atomic_batch() if is_atomic else self._session() as batch:
             for kind, values in operations:
                 if is_atomic:
                     getattr(batch, kind)(values)
                 else:
                     batch.apply(getattr(self.store, f"new_{kind}")(values))
+
+    @contextlib.contextmanager
+    def _session(self):
+        """After a failed close(), a session would keep its operations until the tablet closes."""
+        with self.store.new_session() as session:
+            yield session
+            session.flush()
 
     def write_frame(self):
         state = self.model.content
