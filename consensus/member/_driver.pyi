@@ -5,7 +5,6 @@ from typing import Any, final
 from consensus.member.ports import Callers, Clock, Log, Random, Stamp, StateMachine
 from consensus.member.rounds import Call
 from consensus.raft.core import Raft
-from consensus.raft.inputs import Input
 from consensus.raft.messages import Payload
 from consensus.transport.fast_path_wire import FastPathEntry, FastPathWire
 
@@ -30,7 +29,7 @@ class DriverBase(FastPathEntry):
     _machine: StateMachine
     _callers: Callers
     _stamp: Stamp
-    _inputs: deque[Input | Proposals]
+    _inputs: deque[Any]
     _proposals: Proposals | None
     _unappended: list[Call] | None
     _blocked: Future[Any] | None

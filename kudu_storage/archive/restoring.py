@@ -8,12 +8,14 @@ Z3  A log that ends before the requested time is accepted if a later backup, a l
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
+from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.archive import access
@@ -27,7 +29,15 @@ from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, number_of
 from kudu_storage.common import arguments
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of, time_text
-from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingKey, MissingOperations
+from kudu_storage.errors import (
+    Contradiction,
+    CorruptionError,
+    InvalidArgument,
+    MissingKey,
+    MissingOperations,
+    MissingSegment,
+    NotFound,
+)
 from kudu_storage.fs.files.checked_json import encode_checked
 from kudu_storage.fs.files.layout import WALS, find_tablets
 from kudu_storage.fs.files.permissions import Permissions
@@ -44,6 +54,8 @@ from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record
 from kudu_storage.wal.lineage import RESTORED, directory_id
 from kudu_storage.wal.manifest import read_log_manifest
+
+_RETRIES: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +132,7 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
                                   "volume, so it may have writes that the repository lacks", path=source.path,
                                   advice="`archive restore --surviving` with it, or --repository-only for a clone")
         losses = list(_lost_logs(source)) if surviving is True else []
-        report = restore_source(catalog, service, source, target, RestoreOptions(
+        report = _restore_beside_log_gc(catalog, service, source, target, RestoreOptions(
             timestamp, names or (None if name == service.name else [name]), None if branch == source.id else branch,
             surviving_directory(source, surviving), allow_short_log, access.provider_for(key) if old_keys else None,
             progress or (lambda _: None),
@@ -128,6 +140,23 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
         if take_over:
             service.choice_of(_identity(target)).write(repository, service.home, access.now())
         return replace(report, warnings=(*report.warnings, *losses))
+
+
+def _restore_beside_log_gc(catalog: Catalog, service: Service, source: SourceDir, out: Path, options: RestoreOptions
+                           ) -> RestoreReport:
+    """Begin again if a running service has removed one of its segments, which the archive then has."""
+    for _ in range(_RETRIES):
+        before = _segments_in(options.surviving)
+        try:
+            return restore_source(catalog, service, source, out, options)
+        except (NotFound, MissingSegment):
+            if before <= _segments_in(options.surviving):
+                raise
+    return restore_source(catalog, service, source, out, options)
+
+
+def _segments_in(root: Path | None) -> set[str]:
+    return {name for pattern in ("wal-*", f"{WALS}/*/wal-*") if root for name in glob.glob(pattern, root_dir=root)}
 
 
 def _identity(root: Path) -> str:

@@ -9,6 +9,7 @@ from support.models.backed_up_service import moment
 from kudu_storage import Log, archive, rebuild
 from kudu_storage.errors import DiskError, KuduStorageError, MissingOperations, MissingSegment
 from kudu_storage.wal import log_truncation
+from kudu_storage.wal.archive.history import continuation
 
 pytestmark = pytest.mark.slow
 
@@ -70,6 +71,22 @@ def test_a_short_log_has_the_archived_entries_that_a_new_timeline_still_lacks(co
     with pytest.raises(MissingSegment):
         restored()
     assert restored(allow_short_log=True) == short_log
+
+
+def test_a_restore_begins_again_if_log_gc_removes_a_segment_of_the_running_service(monkeypatch):
+    def after_log_gc(*arguments, real=continuation.continuation_of):
+        monkeypatch.setattr(continuation, "continuation_of", real)
+        log.flush_archive()
+        log.append(b"c").wait()
+        assert log.gc().segments
+        return real(*arguments)
+
+    with Log.open("events", create=True, archive="safe") as log:
+        log.append(b"a").wait()
+        archive.backup("events", "safe")
+        log.append(b"b").wait()
+        monkeypatch.setattr(continuation, "continuation_of", after_log_gc)
+        assert archive.restore("safe", "events", "out").results[0].count == 3
 
 
 def test_of_two_backups_at_once_the_one_that_began_last_is_restored(monkeypatch):

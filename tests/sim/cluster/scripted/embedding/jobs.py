@@ -22,7 +22,6 @@ from kudu_storage.errors import (
     CorruptionError,
     InvalidArgument,
     KuduStorageError,
-    NotFound,
     ViewOutdated,
     WaitTimeout,
 )
@@ -137,12 +136,7 @@ class Jobs:
         assert not report.problems or self.may_fail()
 
     def _restore(self, location=None, **options):
-        try:
-            return archive.restore(location or self.site.archive, NAME, self._emptied(), key=self.site.key, **options)
-        except NotFound as error:
-            if options["surviving"] and "was removed while" in error.detail:
-                raise ViewOutdated(error.detail) from error
-            raise
+        return archive.restore(location or self.site.archive, NAME, self._emptied(), key=self.site.key, **options)
 
     def restore(self):
         model, surviving = self.model, self.rng.random() < 0.5
