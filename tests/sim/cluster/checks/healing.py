@@ -3,9 +3,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from sim.cluster.admin import command, flag_of, healing_time_s
+from sim.cluster.cluster import Server
 from sim.cluster.probes import get_page, probe
 from sim.cluster.registry import check
 from sim.cluster.replication import Census, registered_tservers
@@ -81,10 +83,19 @@ def _leftovers(run: Run, census: Census) -> Iterator[str]:
 
 @check(order=8)
 def every_data_directory_is_used(run: Run) -> None:
+    """A new one that was too full to be formatted has failed until a restart (blocks/directories.D2)."""
+    unformatted = re.findall(r"cannot add the data directory (.*?): .*No space left", run.timeline())
     for server in run.cluster.servers:
-        unused = {disk.path / "kudu" / "data" for disk in server.data_disks} - set(probe(server, _usable_directories))
-        if unused:
+        if any(str(path.parent) in unformatted for path in _unused_directories(server)):
+            server.stop()
+            server.start()
+            cluster_heals(run)
+        if unused := _unused_directories(server):
             raise Violation(f"a working data directory gets no new blocks\n{sorted(map(str, unused))}")
+
+
+def _unused_directories(server: Server) -> set[Path]:
+    return {disk.path / "kudu" / "data" for disk in server.data_disks} - set(probe(server, _usable_directories))
 
 
 def _usable_directories(server: Any) -> list[Any]:
