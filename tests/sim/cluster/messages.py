@@ -103,7 +103,7 @@ def _start_call(connection: ClientConnection, start_call: Callable[..., Call], m
     journal.append("message", (socket.gethostname(), now() + delay_s))
     if rule.fate in (LOST_RESPONSE, LATE_RESPONSE, BROKEN_CONNECTION):
         return _withhold_response(connection, rule, start, on_done, deadline)
-    return _withhold_request(connection, rule, functools.partial(start, on_done))
+    return _withhold_request(connection, rule, functools.partial(start, on_done), deadline)
 
 
 def _precedes_retry(connection: ClientConnection) -> bool:
@@ -113,7 +113,7 @@ def _precedes_retry(connection: ClientConnection) -> bool:
     return has_happened
 
 
-def _withhold_request(connection: ClientConnection, rule: Rule, start: Callable[[], Call]) -> Call:
+def _withhold_request(connection: ClientConnection, rule: Rule, start: Callable[[], Call], deadline: float) -> Call:
     link = connection._link
     connection._link = SimpleNamespace(queued_bytes=link.queued_bytes, send=lambda *_, **__: None)
     try:
@@ -126,10 +126,18 @@ def _withhold_request(connection: ClientConnection, rule: Rule, start: Callable[
         if connection.state is ClientState.OPEN:
             link.send(Outgoing((frame,), len(frame)), now=False)
 
-    if rule.fate == REPEATED_REQUEST:
+    def lose() -> None:
+        """TCP loses no single request, so a client would wait for a write's response long after its deadline."""
+        if call.call_id in connection._calls:
+            connection._deadlines.add(call.call_id, deadline)
+
+    if rule.fate == LOST_REQUEST:
+        connection._loop.call_soon(lose)
+    elif rule.fate == REPEATED_REQUEST:
         send()
-    if rule.fate != LOST_REQUEST:
         _hold(connection._loop, rule, send)
+    else:
+        _hold(connection._loop, rule, send, lose)
     return call
 
 
@@ -154,13 +162,16 @@ def _withhold_response(connection: ClientConnection, rule: Rule, start: Callable
     return call
 
 
-def _hold(loop: asyncio.AbstractEventLoop, rule: Rule, arrive: Callable[[], None]) -> None:
+def _hold(loop: asyncio.AbstractEventLoop, rule: Rule, arrive: Callable[[], None],
+          lose: Callable[[], None] = lambda: None) -> None:
     """A blocking client's loop stands still between its calls. What it has held for twice the time is lost."""
     def deliver() -> None:
         if held in _held:
             _held.remove(held)
             if now() < lost_s:
                 arrive()
+            else:
+                lose()
 
     held, lost_s = _Held(loop, rule.until, deliver), now() + 2 * rule.hold_s
     _held.append(held)
