@@ -31,7 +31,6 @@ from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
-    Aborted,
     AuthenticationRefused,
     BadFrame,
     InvalidArgument,
@@ -237,7 +236,7 @@ class AdminCalls:
             causes[:] = [f"{found.name} has not completed it"]
             try:
                 return found.address, await self._session().command(found.address, None, *command)
-            except (Aborted, NotLeader, RequestDenied) as error:
+            except (NotLeader, RequestDenied) as error:
                 if isinstance(error, RequestDenied) and error.reason not in _PASSING:
                     raise
                 causes[:] = [error.detail]

@@ -5,10 +5,9 @@ import asyncio
 
 import pytest
 from support.replicas.operated_group import InMemory, Operated, healthy
-from support.replicas.replica_process import free_addresses
 from support.waiting import in_loop, until
 
-from consensus import Aborted, RequestDenied, Timeout
+from consensus import RequestDenied, Timeout
 from consensus.raft import Change, ChangeType, MemberType
 from consensus.replica import admin_service
 from kudu_storage.errors import InvalidArgument
@@ -166,20 +165,6 @@ async def test_the_removal_of_a_leader_repeats_a_handover_that_was_lost(tmp_path
         leader._admin._transfer = lose_handover
         await client.aremove(leader.name, timeout=10)
         assert leader.name not in (await group.leader()).status().config.voters
-
-
-@in_loop
-async def test_a_change_that_another_leader_has_replaced_is_repeated(tmp_path):
-    async with Operated(tmp_path) as group, group.client() as client:
-        leader = group.replicas[(await healthy(client)).leader]
-
-        async def abort(*_):
-            del leader._admin._add
-            raise Aborted("another leader's operation was committed in its place")
-
-        leader._admin._add = abort
-        await client.aadd("d", free_addresses("d")["d"], learner=True)
-        assert leader.status().config.peer("d") is not None
 
 
 @in_loop

@@ -172,7 +172,9 @@ class Group:
             ended = run_ours("raft", command, listed, *map(str, arguments), "--timeout", "10")
             note(f"raft {command} {arguments} exits with {ended.returncode}: {ended.stdout[-300:]}{ended.stderr}")
             # A fault makes a change unsafe while it lasts, and can drop the message that makes a successor stand.
-            is_passing = ("Timeout" if command == "transfer" else "would have no majority") in ended.stderr
+            # A leader that is elected meanwhile can also replace a change, which the command reports as aborted.
+            transient = ["Timeout"] if command == "transfer" else ["would have no majority", "Aborted"]
+            is_passing = any(error in ended.stderr for error in transient)
             assert ended.returncode in (0, 1, 3) or is_passing or (done_if and done_if in ended.stderr), ended.stderr
             assert "Traceback" not in ended.stderr and "the state differs" not in ended.stdout
             return not ended.returncode or bool(done_if and done_if in ended.stderr)
