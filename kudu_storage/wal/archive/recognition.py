@@ -1,6 +1,7 @@
 """Compares an archive with what a log has recorded of it. Read-only.
 
-An archive is recognized by its segments, so it may be moved or mounted elsewhere. No directory of segments is listed.
+An archive is recognized by its segments, so it may be moved or mounted elsewhere. A directory of segments is listed
+only if it lacks the recorded one.
 """
 from __future__ import annotations
 
@@ -26,6 +27,8 @@ def require_recorded(store: Store, location: str, record: ArchiveRecord, first_s
     if location != record.location:
         raise DiskError(f"this is not the log's archive, which is {record.location} and has {last}", path=location,
                         advice=f"use that archive, or copy it here; to begin a new one, use {RESET}, and take a backup")
+    if latest >= record.sequence and timeline.is_empty():
+        return      # All its segments preceded the oldest backup, and were pruned. An unmounted disk has no `latest`.
     # It may have lost only its last segments, which the log can give it again.
     if not timeline.sizes(range(max(first_sequence - 1, 1), record.sequence)):
         raise DiskError(f"the archive lacks {last}, so it is not mounted, or was emptied or replaced", path=location,

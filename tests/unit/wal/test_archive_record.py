@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from support.sharing import people_schema
 
-from kudu_storage import Log, Tablet
+from kudu_storage import Log, Tablet, rebuild
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.cli.wal import wal
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
@@ -199,6 +199,30 @@ def test_a_corrupt_record_keeps_all_segments_until_the_archive_is_given(opened):
     opened().close()
     with opened(None) as log:
         assert log.gc().segments == 2
+
+
+@pytest.mark.parametrize("is_collected", [False, True], ids=["kept", "collected"])
+@pytest.mark.parametrize("is_reopened", [False, True], ids=["open", "reopened"])
+def test_an_archive_whose_segments_all_precede_a_backup_may_be_pruned(is_collected, is_reopened):
+    with contextlib.ExitStack() as stack:
+        log = stack.enter_context(open_log())
+        write(log, 3)
+        log.flush_archive()
+        log.append(b"in the active segment").wait()
+        log.backup("backup")
+        if is_collected:
+            assert log.gc().segments
+        if is_reopened:
+            log.close()
+        for segment in list(TIMELINE.glob("wal-*")):
+            if segment.name < max(Path("backup").glob("wal-*")).name:
+                segment.unlink()
+        if is_reopened:
+            log = stack.enter_context(open_log())
+        write(log, 1)
+        log.flush_archive()
+    (result,) = rebuild("backup", "rebuilt", archive="archive")
+    assert result.count == 5
 
 
 def test_a_record_without_space_stops_neither_archiving_nor_its_check(monkeypatch):
