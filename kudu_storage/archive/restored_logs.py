@@ -4,7 +4,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -116,11 +116,7 @@ class RestoredLogs:
             wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
             if self._options.tables is None:
                 wanted = self._without_deleted(wanted, record)
-            self.warnings += [f"tablet {one} is restored, but {self._options.surviving} has dropped or lost it"
-                              for one in wanted if self._surviving and one not in self._surviving]
-            self.warnings += [f"{self._options.surviving} has lost the log of tablet {one}, so any writes that were "
-                              "not archived are missing" for one, files in self._surviving.items()
-                              if one in wanted and not (files.log_dir and tablet_id_in(files.log_dir))]
+            self.warnings += self._losses_of_surviving(wanted)
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
             try:
                 results = [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
@@ -132,6 +128,19 @@ class RestoredLogs:
                               "that has replaced it is left out" for name in self._options.tables or ()
                               if name not in found]
             return results
+
+    def _losses_of_surviving(self, wanted: list[str]) -> Iterator[str]:
+        root = self._options.surviving
+        for tablet_id in wanted:
+            if self._surviving and tablet_id not in self._surviving:
+                yield f"tablet {tablet_id} is restored, but {root} has dropped or lost it"
+        for tablet_id, files in self._surviving.items():
+            if tablet_id in wanted:
+                if not _has_log(files):
+                    yield (f"{root} has lost the log of tablet {tablet_id}, so any writes that were not archived are "
+                           "missing")
+            elif self._options.tables is None and _may_be_live(files) and not _has_log(files):
+                yield f"tablet {tablet_id} is left out: it is not in the backup, and {root} has lost its log"
 
     def _without_deleted(self, tablet_ids: list[str], record: Record) -> list[str]:
         """Leave out the tablets that were deleted between the backup and the requested time, and not used again."""
@@ -297,6 +306,17 @@ class RestoredLogs:
                    and (own is None or end[:2] == own[:2] if continuation is None
                         else route_of(continuation.route.branch, end, at).fit != Fit.DIVERGES)
                    for record in self._source.records)
+
+
+def _has_log(files: TabletFiles) -> bool:
+    return bool(files.log_dir and tablet_id_in(files.log_dir))
+
+
+def _may_be_live(files: TabletFiles) -> bool:
+    """Return False for a tombstone, and for a tablet whose creation was not completed."""
+    with contextlib.suppress(CorruptionError):
+        return files.superblock_path is not None and read_superblock(files.superblock_path).is_ready
+    return True
 
 
 def _unless_ahead(timestamp: int, *later: int) -> int:

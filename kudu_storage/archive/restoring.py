@@ -38,7 +38,7 @@ from kudu_storage.errors import (
     NotFound,
 )
 from kudu_storage.fs.files.checked_json import encode_checked
-from kudu_storage.fs.files.layout import WALS, find_tablets
+from kudu_storage.fs.files.layout import TABLET_META, WALS, find_tablets
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.replacement import replace_file
@@ -52,7 +52,8 @@ from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record
 from kudu_storage.wal.lineage import RESTORED, directory_id
-from kudu_storage.wal.manifest import read_log_manifest
+from kudu_storage.wal.manifest import MANIFEST_NAME, read_log_manifest
+from kudu_storage.wal.reader import is_segment_name
 
 _ATTEMPTS: Final = 4
 
@@ -97,7 +98,8 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
         branch: The branch to restore instead of the current one.
         surviving: The directory that was backed up, for the segments that it has not archived. With True, it is used if
             it is still at its path on this host. If only the host's name differs, as between containers, you must
-            choose. If it cannot be read, that is a warning or an error. False uses the repository alone.
+            choose. If what is left at that path is not used, that is a warning or an error. False uses the repository
+            alone.
         take_over: Record that `out` is the real service from its first backup or archived segment on. That is
             implied if it gets the original's host and path.
         allow_short_log: Accept a log that ends before `at` although nothing shows that it was quiet, an archive
@@ -187,21 +189,27 @@ def surviving_directory(source: SourceDir) -> Path | None:
 
 
 def _find_original(source: SourceDir) -> tuple[Path | None, str | None]:
-    """Return the source's directory if it is still at its path with a log, or else why it may have lost writes."""
+    """Return the source's directory if it is still at its path with a log, or else why what is there is not used."""
     root = Path(source.path)
     try:
-        if _identity(root) == source.directory_id:
-            found = _logs_in(root)
-            if found & (source.tablet_ids or found):        # It may have been emptied.
-                return root, None
-            if not found and (is_dir(root / WALS) or ((manifest := read_log_manifest(root))
-                                                      and manifest.acknowledged.op_index)):
-                return None, f"{root} has lost its log segments"
-    except (FileNotFoundError, NotADirectoryError):
-        pass
+        if not _may_have_had_writes(root):
+            return None, None
+        if _identity(root) != source.directory_id:
+            return None, (f"{root} was replaced, has lost its logs, or is a copy that only `archive restore "
+                          "--surviving` would use")
+        found = _logs_in(root)
     except OSError as error:
         return None, f"{root} cannot be read ({error})"
-    return None, None
+    return (root, None) if found & (source.tablet_ids or found) else (None, f"{root} has lost its log segments")
+
+
+def _may_have_had_writes(root: Path) -> bool:
+    """Return False if a path has nothing of a log or a table, or only an empty log. Raises OSError."""
+    names = os.listdir(root) if is_dir(root) else []
+    if any(name in (WALS, TABLET_META) or is_segment_name(name) for name in names):
+        return True
+    manifest = read_log_manifest(root)
+    return MANIFEST_NAME in names if manifest is None else manifest.acknowledged.op_index > 0
 
 
 def _named_directory(given: AnyPath) -> Path:

@@ -1,6 +1,7 @@
 """Tells a directory from its copies, which have the same content and may get the same path. Read-only."""
 from __future__ import annotations
 
+import errno
 import os
 import struct
 from typing import Final
@@ -9,6 +10,8 @@ _STATX_BTIME: Final = 0x800
 _STATX_BYTES: Final = 256
 _MASK_AND_BIRTH: Final = struct.Struct("=I76xqI")       # stx_mask and stx_btime, as in statx(2)
 _AT_FDCWD: Final = -100
+# After these, the next call would give another identity. A sandbox that forbids statx() always does, with any error.
+_TRANSIENT: Final = frozenset({errno.EIO, errno.ENOMEM, errno.ESTALE})
 
 
 def identity_of(path: str) -> str:
@@ -20,9 +23,11 @@ def identity_of(path: str) -> str:
     import ctypes
 
     inode, status = os.stat(path).st_ino, ctypes.create_string_buffer(_STATX_BYTES)
-    statx = getattr(ctypes.CDLL(None), "statx", None)
-    if statx is not None and statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) == 0:
-        mask, seconds, nanoseconds = _MASK_AND_BIRTH.unpack_from(status.raw)
-        if mask & _STATX_BTIME:
-            return f"{inode:016x}-{seconds:010d}.{nanoseconds:09d}"
+    if (statx := getattr(ctypes.CDLL(None, use_errno=True), "statx", None)) is not None:
+        if statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) == 0:
+            mask, seconds, nanoseconds = _MASK_AND_BIRTH.unpack_from(status.raw)
+            if mask & _STATX_BTIME:
+                return f"{inode:016x}-{seconds:010d}.{nanoseconds:09d}"
+        elif (code := ctypes.get_errno()) in _TRANSIENT:
+            raise OSError(code, os.strerror(code), path)
     return f"{inode:016x}"

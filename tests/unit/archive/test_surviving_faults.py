@@ -72,6 +72,73 @@ def test_a_directory_that_has_lost_the_logs_of_all_tables_gives_a_warning():
     assert "has lost its log" in warning
 
 
+def write_one(is_table, **options):
+    if is_table:
+        with Tablet.open("shop", create=schema_of({"id": "int64 key"}), **options) as table:
+            table.insert({"id": len(options)})
+    else:
+        with Log.open("shop", create=True, **options) as log:
+            log.append(b"paid").wait()
+
+
+def write_around_a_backup(is_table):
+    """Only the original has the second of two writes."""
+    write_one(is_table, archive="safe")
+    archive.backup("shop", "safe")
+    write_one(is_table)
+
+
+def remove(path):
+    shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+
+def unmount(path):
+    remove(path)
+    path.symlink_to("unmounted")
+
+
+def empty(path):
+    for file in [path, *path.rglob("*")]:
+        if file.is_file():
+            file.write_bytes(b"")
+
+
+def copy_back(path):
+    moved = path.rename(f"moved-{path.name}")
+    shutil.copytree(moved, path) if moved.is_dir() else shutil.copy(moved, path)
+
+
+@pytest.mark.parametrize("fault", [remove, unmount, empty, copy_back])
+@pytest.mark.parametrize("is_table", [False, True], ids=["log", "table"])
+def test_no_restore_silently_goes_without_what_is_left_of_the_original(tmp_path, monkeypatch, is_table, fault):
+    patterns = ["shop/wals", "shop/wals/*", "shop/wals/*/wal-*", "shop/tablet-meta"] if is_table else ["shop/wal-*"]
+    for number, pattern in enumerate(patterns + ["shop"] * (fault in (empty, copy_back))):
+        (tmp_path / str(number)).mkdir()
+        monkeypatch.chdir(tmp_path / str(number))
+        write_around_a_backup(is_table)
+        fault(max(Path().glob(pattern)))
+        with contextlib.suppress(KuduStorageError):
+            report = archive.restore("safe", "shop", "out")
+            assert report.warnings or report.results[0].count == 2, pattern
+
+
+@pytest.mark.parametrize("is_table", [False, True], ids=["log", "table"])
+def test_a_new_disk_at_the_path_of_the_original_gives_no_warning(is_table):
+    write_around_a_backup(is_table)
+    shutil.rmtree("shop")
+    os.makedirs("shop/lost+found")
+    assert not archive.restore("safe", "shop", "out").warnings
+
+
+def test_a_table_that_is_in_no_backup_and_has_lost_its_log_gives_a_warning():
+    write_around_a_backup(is_table=True)
+    with Tablet.open("shop", create=schema_of({"id": "int64 key"}), table_name="new") as table:
+        tablet_id = table.tablet_id
+    shutil.rmtree(f"shop/wals/{tablet_id}")
+    (warning,) = archive.restore("safe", "shop", "out").warnings
+    assert f"tablet {tablet_id} is left out" in warning
+
+
 def failing_from(patch, root, first, end):
     """Fail these of Python's accesses to the paths in `root`. Returns the counter of the accesses."""
     numbers = itertools.count()
@@ -91,17 +158,7 @@ def failing_from(patch, root, first, end):
 @pytest.mark.parametrize("count", [1, math.inf], ids=["once", "for good"])
 @pytest.mark.parametrize("is_table", [False, True], ids=["log", "table"])
 def test_no_restore_silently_goes_without_an_original_whose_disk_fails(monkeypatch, is_table, count):
-    def write(**options):
-        if is_table:
-            with Tablet.open("shop", create=schema_of({"id": "int64 key"}), **options) as table:
-                table.insert({"id": len(options)})
-        else:
-            with Log.open("shop", create=True, **options) as log:
-                log.append(b"paid").wait()
-
-    write(archive="safe")
-    archive.backup("shop", "safe")
-    write()
+    write_around_a_backup(is_table)
     for first in itertools.count():
         with monkeypatch.context() as patch, contextlib.suppress(KuduStorageError):
             numbers = failing_from(patch, Path("shop").absolute(), first, first + count)
