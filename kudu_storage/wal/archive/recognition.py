@@ -27,8 +27,8 @@ def require_recorded(store: Store, location: str, record: ArchiveRecord, first_s
     if location != record.location:
         raise DiskError(f"this is not the log's archive, which is {record.location} and has {last}", path=location,
                         advice=f"use that archive, or copy it here; to begin a new one, use {RESET}, and take a backup")
-    if latest >= record.sequence and timeline.is_empty():
-        return      # All its segments preceded the oldest backup, and were pruned. An unmounted disk has no `latest`.
+    if timeline.is_pruned_through(record.sequence):
+        return      # Users may delete the segments that precede their oldest backup. An unmounted disk has no timeline.
     # It may have lost only its last segments, which the log can give it again.
     if not timeline.sizes(range(max(first_sequence - 1, 1), record.sequence)):
         raise DiskError(f"the archive lacks {last}, so it is not mounted, or was emptied or replaced", path=location,

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import CorruptionError, DiskError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
-from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name
+from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name, segment_sequence
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.instance import Instance, instance_bytes
@@ -28,7 +28,7 @@ from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
 from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
 from kudu_storage.wal.archive.log_origin import ORIGIN, Origin
-from kudu_storage.wal.archive.owner import Claim
+from kudu_storage.wal.archive.owner import OWNER, Claim
 from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
 from kudu_storage.wal.archive.verification import require_intact
 from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
@@ -80,6 +80,12 @@ class Timeline:
 
     def is_empty(self) -> bool:
         return not any(map(is_segment_name, self._store.names(self.name)))
+
+    def is_pruned_through(self, sequence: int) -> bool:
+        """Return whether it was begun, and has neither this segment nor any earlier one."""
+        names = self._store.names(self.name)
+        return (OWNER in names or LATEST in names) and all(
+            number > sequence for number in filter(None, map(segment_sequence, names)))
 
     def shared_with(self, sizes: dict[int, int], open_local: Opener) -> set[int] | None:
         """Return which of a log's closed segments it has, or None unless the log continues it (T2).

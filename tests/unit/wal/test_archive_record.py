@@ -225,6 +225,33 @@ def test_an_archive_whose_segments_all_precede_a_backup_may_be_pruned(is_collect
     assert result.count == 5
 
 
+@pytest.mark.parametrize("has_caught_up_before", [False, True])
+def test_an_archive_may_be_pruned_while_it_is_behind(has_caught_up_before, monkeypatch):
+    add = DirectoryStore.add
+
+    def add_two_segments(store, directory, name, *arguments):
+        if name > "wal-000000002":
+            raise OSError(errno.EIO, "Input/output error")
+        return add(store, directory, name, *arguments)
+
+    with open_log("archive" if has_caught_up_before else None) as log:
+        write(log, 1)
+    with open_log(None) as log:
+        write(log, 3)
+        log.backup("backup")
+    with monkeypatch.context() as patch:
+        patch.setattr(DirectoryStore, "add", add_two_segments)
+        with open_log() as log, pytest.raises(DiskError):
+            log.flush_archive()
+    for number in 1, 2:
+        (TIMELINE / f"wal-{number:09}").unlink()
+    with open_log() as log:
+        write(log, 1)
+        log.flush_archive()
+    (result,) = rebuild("backup", "rebuilt", archive="archive")
+    assert result.count == 5
+
+
 def test_a_record_without_space_stops_neither_archiving_nor_its_check(monkeypatch):
     def fail(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
