@@ -36,7 +36,7 @@ from kudu_storage.protos import pb
 from kudu_storage.replay.output_directory import OutputDirectory
 from kudu_storage.replay.point_in_time import LeftOut
 from kudu_storage.wal.consumer_positions import consumer_file, consumer_files, consumer_names, consumer_path
-from kudu_storage.wal.lineage import TRUNCATIONS_NAME, Truncation, read_truncations
+from kudu_storage.wal.lineage import TRUNCATIONS_NAME, read_truncations
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
@@ -70,11 +70,11 @@ def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
 
 def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirectory, *, at: int | None,
                 key: WrappedKey | None, check_end: Callable[[int], None], on_segment: Callable[[int, int], None],
-                truncation: Truncation | None = None, surviving: Path | None = None) -> NewLog:
+                kept_index: int | None = None, surviving: Path | None = None) -> NewLog:
     """Durably write segments as a log in `out`, without the entries from `at` on.
 
-    `check_end` gets the timestamp of their last entry, and raises if that is too early. `truncation` has removed
-    entries of the backup, and has moved its consumers back.
+    `check_end` gets the timestamp of their last entry, and raises if that is too early. A truncation since the backup
+    has removed the entries after `kept_index`, and has moved its consumers back.
 
     Raises:
         InvalidArgument: `out` holds tablets.
@@ -87,7 +87,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
     try:
         if key is not None:
             store_log_key(staging, key, disk)
-        is_alone = truncation is None and all(Path(file.path).parent == backup for file in segments)
+        is_alone = kept_index is None and all(Path(file.path).parent == backup for file in segments)
         with survey_log(backup, keeps_open=True, is_strict=True) if is_alone else survey_files(segments) as survey:
             for number, member in enumerate(members := survey.require_intact(), 1):
                 with member.readable() as segment:
@@ -96,7 +96,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
                 on_segment(number, len(members))
         for name, position in _positions(backup, surviving).items():
             NumberFile(consumer_path(staging, name)).write(
-                position if truncation is None else min(position, truncation.kept_index + 1), disk)
+                position if kept_index is None else min(position, kept_index + 1), disk)
         with Log.open(staging) as log:
             indexes, left_out = _cut_and_verify(log, out.path, at, check_end)
             if surviving is not None:

@@ -186,7 +186,7 @@ class Rebuilding:
             self._require_time(report, files)
 
         new = rebuild_log(files.wal_dir, segments, self.output, at=options.at, check_end=check_end,
-                          key=self._writing(files, options).key, truncation=cut,
+                          key=self._writing(files, options).key, kept_index=archived.kept_index if archived else None,
                           surviving=archived.surviving if archived else None,
                           on_segment=lambda done, total: self.progress(RebuildProgress("writing", done, total)))
         return _result(report, new.path, None, None, len(new.indexes), [

@@ -99,6 +99,8 @@ class EventfulLife(abc.ABC):
             event()
             self.check(State(None, self.content(), self.backups, self.branch))
             self.check(self.random.choice(self.states))
+        for state in self.states:
+            self.check(state)
         assert self.outcomes["right"], self.outcomes
 
     def new_backup(self) -> Path:

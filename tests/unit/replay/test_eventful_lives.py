@@ -22,8 +22,9 @@ def test_a_tablet(tmp_path: Path, seed: int) -> None:
 
 
 @pytest.mark.parametrize("kind", [EventfulLog, EventfulTablet])
-@pytest.mark.parametrize("seed", range(100, 100 + tries(4)))
+@pytest.mark.parametrize("seed", sorted({*range(100, 100 + tries(4)), 115, 133, 214, 302}))
 def test_with_release_0_5_in_between(tmp_path: Path, kind: type, seed: int) -> None:
+    """In the four named seeds, a log continues a timeline whose last segment it has truncated."""
     packages, life = earlier_packages(COMPARING_COMMIT), kind(tmp_path, seed)
 
     def earlier_release() -> None:

@@ -71,6 +71,10 @@ def choose(name: str) -> None:
 def as_of_release_0_5() -> None:
     for path in [*Path("archive").glob("*/owner"), *Path().glob("*/.kudu-storage.truncations")]:
         path.unlink()
+    backups_as_of_release_0_5()
+
+
+def backups_as_of_release_0_5() -> None:
     for path in Path().glob(f"*/{MANIFEST}"):
         stored = json.loads(path.read_text())
         for end in stored["logs"].values():
@@ -166,6 +170,56 @@ def test_a_truncation_that_was_not_recorded_is_a_fork(kept: int, later: str) -> 
     with pytest.raises(InvalidArgument, match=f"{ID} or {ID}.2"):
         rebuilt()
     assert rebuilt(branch=ID) == "abc"
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_a_truncated_segment_that_was_not_archived_again_changes_no_earlier_time(is_recorded: bool) -> None:
+    with opened() as log:
+        log.append(b"a").wait()
+        log.backup("backup")
+        store_backup("log", "archive")
+        log.append(b"X").wait()
+        between = now()
+        log.append(b"Y").wait()
+    before = now()
+    after = truncate_without_archive(is_recorded=is_recorded)
+    assert (rebuilt(), rebuilt(at=between), rebuilt(at=before, allow_short_log=True)) == ("abcd", "aX", "aXY")
+    with pytest.raises(MissingOperations, match="truncated after entry 1"):
+        restore("archive", "log", "restored", at=before)
+    if is_recorded:
+        assert rebuilt(at=after) == "a"
+    else:
+        with pytest.raises(MissingOperations, match="truncated after entry 1"):
+            rebuilt(at=after)
+
+
+def test_a_truncation_that_only_the_segments_show_moves_the_consumers_of_a_backup() -> None:
+    with opened() as log:
+        log.append_many([b"a", b"X", b"Y"]).wait()
+        with log.consumer("mail", timeout=0) as mail:
+            list(mail)
+            mail.commit()
+        log.backup("backup")
+        log.drop_consumer("mail")
+    truncate_without_archive(is_recorded=False)
+    assert rebuilt() == "abcd"
+    with Log.open("new") as log:
+        assert log.consumers()["mail"].position == 2
+
+
+def truncate_without_archive(*, is_recorded: bool) -> int:
+    """Keep one entry, and let log GC delete its segment. Returns a time between the truncation and the next entry."""
+    with opened(archive=None) as log:
+        log.reset_archive()
+        log.truncate_after(1)
+        after = now()
+        log.append_many([b"b", b"c"]).wait()
+        assert log.gc().segments == 1
+    if not is_recorded:
+        os.unlink("log/.kudu-storage.truncations")
+    with opened() as log:
+        add(log, "d")
+    return after
 
 
 # -- copies ------------------------------------------------------------------------------------------------------------
@@ -265,6 +319,63 @@ def test_a_restore_does_not_take_a_drill_for_a_quiet_log_that_has_moved_since() 
         add(log, "b")
     with pytest.raises(InvalidArgument, match="forked"):
         restore("archive", "log", "new", at=during_drill)
+
+
+def test_a_drill_from_before_a_truncation_does_not_pass_for_a_log_that_has_moved_since() -> None:
+    with opened() as log:
+        add(log, "aX")
+        log.backup("backup")
+        log.truncate_after(1)
+        between = now()
+        add(log, "b")
+    opened(shutil.copytree("backup", "drill")).close()
+    opened(shutil.copytree(shutil.move("log", "old"), "log")).close()
+    with pytest.raises(InvalidArgument, match="2 histories"):
+        rebuilt(at=between)
+    assert rebuilt(at=between, branch=f"{ID}.4") == "a"
+
+
+@pytest.fixture
+def truncated_by_release_0_5() -> None:
+    with opened() as log:
+        add(log, "aXYZ")
+        log.backup("backup")
+    with opened(archive=None) as log:
+        log.truncate_after(1)
+        log.append(b"b").wait()
+    os.unlink("log/.kudu-storage.truncations")
+    opened().close()
+
+
+@pytest.mark.usefixtures("truncated_by_release_0_5")
+def test_a_move_hides_no_unrecorded_truncation() -> None:
+    opened(shutil.copytree(shutil.move("log", "old"), "log")).close()
+    with pytest.raises(InvalidArgument, match="newer history"):
+        rebuilt()
+
+
+@pytest.mark.usefixtures("truncated_by_release_0_5")
+def test_an_equal_timeline_of_a_drill_hides_no_unrecorded_truncation() -> None:
+    opened(shutil.copytree("log", "drill")).close()
+    os.rename(f"archive/{ID}.2", f"archive/{ID}.4")     # Release 0.5.0 has filled the drill's timeline first.
+    with pytest.raises(InvalidArgument, match="newer history"):
+        rebuilt()
+
+
+@pytest.mark.usefixtures("truncated_by_release_0_5")
+def test_a_backup_does_not_pass_for_a_branch_that_has_removed_its_last_segments() -> None:
+    with pytest.raises(Contradiction, match="another history"):
+        rebuilt(branch=f"{ID}.2")
+
+
+@pytest.mark.usefixtures("truncated_by_release_0_5")
+def test_a_drill_does_not_revive_an_abandoned_backup_that_names_no_directory() -> None:
+    backups_as_of_release_0_5()
+    choose(f"{ID}.2")
+    with opened(shutil.copytree("backup", "drill")) as drill:
+        add(drill, "D")
+    with pytest.raises(InvalidArgument, match="another directory"):
+        rebuilt()
 
 
 def test_a_log_that_has_moved_needs_no_choice_for_its_new_backups() -> None:

@@ -7,6 +7,8 @@ H1  A segment follows one of another timeline only if its writer continues that 
 H2  A starting Kudu server rewrites its log under new numbers and without writers. Such a log continues any other whose
     last operation it has, with the same term and timestamp.
 H3  A segment that cannot be read fits any neighbour. A rebuild checks each segment again, and ends at that one.
+H4  Release 0.5.0 may continue a timeline whose last segment the log has truncated since (history/segments.V6). So two
+    branches can share a segment, and yet differ in an earlier one, which is then the last of its writer.
 """
 from __future__ import annotations
 
@@ -65,7 +67,7 @@ class Branch:
         return pieces[::-1]
 
     def _parent(self, run: range) -> Branch | None:
-        """Return the branch whose timeline has the segment before these (H1, H3)."""
+        """Return the branch whose timeline has the segment before these (H1, H3, H4)."""
         sequence, own = run.start - 1, self.timeline
         if not (holders := [branch for branch in self._older if branch.timeline.has(sequence)]):
             return None
@@ -73,17 +75,22 @@ class Branch:
         first_index = next((one.first_index if one else 0 for one in map(own.outline, run)
                             if one is None or one.first_index), 0)
 
+        def goes_on_alike(other: StoredTimeline) -> bool:
+            return other.has(run.start) and other.outline(run.start) == after
+
         def fits(other: StoredTimeline) -> bool:
             if (before := other.outline(sequence)) is None or after is None:
                 return True
             if after.writer is None:
-                return other.has(run.start) and other.outline(run.start) == after
+                return goes_on_alike(other)
             if after.writer.first_sequence < run.start:     # A leader may have replaced operations in between.
                 return before.writer == after.writer and not 0 < before.last_index < first_index - 1
             return after.writer.previous_id == before.writer_id \
                 and (not before.last_index or first_index in (0, before.last_index + 1))
 
-        return max((branch for branch in holders if fits(branch.timeline)), default=None, key=lambda branch: (
+        parents = [branch for branch in holders if fits(branch.timeline)] \
+            or [branch for branch in holders if goes_on_alike(branch.timeline)]
+        return max(parents, default=None, key=lambda branch: (
             branch.timeline.outline(sequence) is not None, self.has_directory_of(branch), branch.timeline.number))
 
     @property
@@ -141,12 +148,15 @@ class Branch:
 
     def find(self, index: int) -> Operation | None:
         """Return an operation, or None if it is missing or cannot be read. It reads one whole segment."""
-        for timeline, sequences in reversed(self.pieces):
+        for _, sequences in reversed(self.pieces):
             if count := bisect_right(sequences, index, key=lambda sequence: self.index_from(sequence) or index + 1):
-                with contextlib.suppress(*UNREADABLE, MissingKey):
-                    found = find_operation([timeline.path_of(sequences[count - 1])], index)
-                    return Operation(OpId(found[0], index), found[1], sequences[count - 1]) if found else None
-                break
+                return self._find_in(sequences[count - 1], index)
+        return None
+
+    def _find_in(self, sequence: int, index: int) -> Operation | None:
+        with contextlib.suppress(*UNREADABLE, MissingKey):
+            if (timeline := self.holder(sequence)) and (found := find_operation([timeline.path_of(sequence)], index)):
+                return Operation(OpId(found[0], index), found[1], sequence)
         return None
 
     def schema_version_before(self, timestamp: int) -> int | None:
@@ -169,11 +179,24 @@ class Branch:
         """Return whether two directories are known to have written them."""
         return "" != self.timeline.directory_id != other.timeline.directory_id != ""
 
+    def has_place_of(self, other: Branch) -> bool:
+        """Return whether both are known to have been written on the same host and at the same path."""
+        own, others = self.timeline.owner, other.timeline.owner
+        return own is not None and others is not None and own.place == others.place
+
     def has_taken_place_of(self, older: Branch) -> bool:
-        """Return whether it went on from the very end of an older branch, on the same host and at the same path."""
-        own, other = self.timeline.owner, older.timeline.owner
-        return own is not None and other is not None and own.place == other.place \
-            and older.end_timestamp <= own.since and self.contains(older)
+        """Return whether it went on from the very end of an older branch, and in its place."""
+        own = self.timeline.owner
+        return own is not None and self.has_place_of(older) and older.end_timestamp <= own.since \
+            and self.contains(older)
+
+    @cached_property
+    def in_use_since(self) -> int:
+        """When its directory, or one whose place that has taken, first archived the log. It is 0 if unknown."""
+        for older in self._older:
+            if self.has_directory_of(older) or self.has_taken_place_of(older):
+                return older.in_use_since
+        return 0 if self.timeline.owner is None else self.timeline.owner.since
 
     @property
     def truncations(self) -> tuple[Truncation, ...]:
@@ -215,7 +238,8 @@ class Branch:
         """Return whether it has all operations of an older branch."""
         if self.holder(older.last) is older.timeline or (self.rewrites is not None and self.rewrites[0] is older):
             return True
-        return self._shares(older, older.last) and self.index_until(older.last) >= older.last_index
+        return self._shares(older, older.last) and all(
+            self.index_until(sequence) >= older.index_until(sequence) for sequence in self._partings(older, older.last))
 
     def _shares(self, other: Branch, sequence: int) -> bool:
         """Return whether both have a segment that began as the same file."""
@@ -223,13 +247,26 @@ class Branch:
         return own is not None and others is not None \
             and (own == others or (own.writer is not None and own.writer == others.writer))
 
+    def _partings(self, other: Branch, sequence: int) -> Iterator[int]:
+        """Yield the last segment that both share, and each earlier one of which they have different lengths (H4)."""
+        yield sequence
+        while (own := self.outline(sequence)) and own.writer and self.holder(sequence) is not other.holder(sequence):
+            sequence = min(own.writer.first_sequence, sequence) - 1
+            if self._shares(other, sequence) and self.index_until(sequence) != other.index_until(sequence):
+                yield sequence
+
     def differs_from(self, other: Branch) -> float:
         """Return the time of its first operation that another branch lacks: infinity for none, and 0 if unknown."""
         both = range(max(self.first, other.first), min(self.last, other.last) + 1)
         count = bisect_left(both, True, key=lambda sequence: not self._shares(other, sequence))
-        if not count or not (index := min(self.index_until(both[count - 1]), other.index_until(both[count - 1]))):
+        if not count:
             return 0
-        index = min(index + 1, self.index_from(both[count - 1] + 1) or index + 1)
+        parting = min(self._partings(other, both[count - 1]))
+        if not (index := min(self.index_until(parting), other.index_until(parting))):
+            return 0
+        if index < self.index_until(parting) and (first := self._find_in(parting, index + 1)):
+            return first.timestamp
+        index = min(index + 1, self.index_from(parting + 1) or index + 1)
         if 0 < self.last_index < index:
             return self.end_timestamp if self.timeline.promised > self.last else math.inf
         return 0 if (first := self.find(index)) is None else first.timestamp

@@ -15,9 +15,9 @@ from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_sequence
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.wal.archive.history import History, Route
-from kudu_storage.wal.archive.history.routes import OTHER_HISTORY, Fit, problem_at
+from kudu_storage.wal.archive.history.routes import OTHER_HISTORY, Fit, diverging, problem_at
 from kudu_storage.wal.archive.history.segments import Continuation, continuation_of
-from kudu_storage.wal.archive.history.stored_timeline import SPOILT, OnDownload, StoredTimeline
+from kudu_storage.wal.archive.history.stored_timeline import SPOILT, OnDownload, Outline, StoredTimeline
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.backup.later_writes import was_written
 from kudu_storage.wal.backup.manifest import LogEnd, recorded_end
@@ -82,7 +82,9 @@ class Archive:
                 else tablet_id or self._tablet_id_of_empty(start, server_uuid)
             start = start._replace(directory_id=source_id or start.directory_id)
             history = self.history(tablet_id, server_uuid)
-            route = history.route(start, until, self.chosen_branch(history))
+            route = history.route(start, until, chosen := self.chosen_branch(history))
+            if chosen or route.is_of_source:
+                route = _checked_if_behind(route, backup, until)
             result = continuation_of(backup, _explained(route, tablet_id), until)
         result.other_timelines = [str(branch.timeline.location) for branch in history.current(until)
                                   if branch is not route.branch and not route.branch.contains(branch)]
@@ -210,6 +212,18 @@ def tablet_id_in(directory: Path) -> str | None:
         with contextlib.suppress(*SPOILT), open_segment(file.path) as segment:
             return str(segment.header.tablet_id.decode("ascii", "replace"))
     return None
+
+
+def _checked_if_behind(route: Route, backup: Found, until: int | None) -> Route:
+    """Give a route a problem if its branch ends before the backup only because the log was truncated afterwards."""
+    last = route.branch.last
+    if route.fit != Fit.BEHIND or route.problem is not None or (archived := route.branch.outline(last)) is None:
+        return route
+    for own in (Outline.of(segment) for segment in backup.segments if segment.sequence == last and segment.closed):
+        if own.writer and archived.writer and (own.writer, own.last_index) != (archived.writer, archived.last_index) \
+                and own.end_timestamp < archived.end_timestamp and (until is None or until > archived.end_timestamp):
+            return diverging(route, last)
+    return route
 
 
 def _explained(route: Route, tablet_id: str) -> Route:

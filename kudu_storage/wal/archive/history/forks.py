@@ -5,8 +5,8 @@ F1  Only a recorded fact ends a branch: a truncation in its own directory, a lat
 F2  Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
 F3  Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
     directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
-F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation. The
-    end of the older one is then not the log's end.
+F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation, also
+    if another directory has written it at the same path. The end of the older one is then not the log's end.
 F5  After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept,
     the log before the truncation is the latest that the archive has, though not its end.
 """
@@ -159,12 +159,15 @@ class History:
     def _is_unconfirmed_copy(self, route: Route) -> bool:
         """F3. The backup may also have been taken from a snapshot, while its last writer went on."""
         branch, start = route.branch, route.start
-        if route.is_of_source or route.changes_nothing or branch.timeline.is_surviving \
-                or not (start.directory_id and branch.timeline.directory_id):
+        if route.changes_nothing or branch.timeline.is_surviving or not branch.timeline.directory_id:
+            return False
+        # A backup of release 0.5.0 names no directory. Any other than the first to continue it may be a copy.
+        source_id = start.directory_id or [*self.routes(start), route][0].branch.timeline.directory_id
+        if source_id in ("", branch.timeline.directory_id):
             return False
         if any(other.timeline.choice and other.has_directory_of(branch) for other in self.branches):
             return False
-        if any(other.timeline.directory_id == start.directory_id and newer.has_taken_place_of(other)
+        if any(other.timeline.directory_id == source_id and newer.has_taken_place_of(other)
                for other, newer in itertools.combinations(self.branches, 2) if newer.has_directory_of(branch)):
             return False
         return not any((outline := branch.outline(sequence)) and outline.writer_id == start.writer_id
@@ -195,11 +198,21 @@ class History:
                     f"it was not archived, and {newer.timeline.location} goes on only with {segment_name(newer.first)}",
                     advice=f"use a backup from after the gap{OR_SHORT_LOG}")
                 route = replace(route, is_cut=True, problem=problem_at(own.timeline.name_of(own.last + 1), gap))
-            elif route.problem is None and (not newer.is_copy_of(own) or newer.timeline.is_surviving) \
-                    and (until is None or until > own.end_timestamp):
-                raise self._fork("a newer history in the archive may have replaced the one of this backup",
-                                 [route, other])
+            else:
+                self._require_not_replaced(route, newer, until)
+        # Release 0.5.0 may also have archived the log's newer history in a copy's timeline, which then stands for it.
+        time = math.inf if until is None else until
+        for newer in self._not_ended(time):
+            if newer.timeline.number > own.timeline.number and _redundant(own, newer, time) is None:
+                self._require_not_replaced(route, newer, until)
         return self._before_truncation(route, until) or route
+
+    def _require_not_replaced(self, route: Route, newer: Branch, until: int | None) -> None:
+        own = route.branch
+        if route.problem is None and (until is None or until > own.end_timestamp) \
+                and (not newer.is_copy_of(own) or newer.has_place_of(own) or newer.timeline.is_surviving):
+            raise self.fork_error("a newer history in the archive may have replaced the one of this backup",
+                                  [own, newer])
 
     def _before_truncation(self, route: Route, until: int | None) -> Route | None:
         """F5."""
@@ -249,8 +262,11 @@ def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
     if ((newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older)) \
             or newer.has_taken_place_of(older):
         return older
-    is_copy = newer.is_copy_of(older) or (timeline.choice is not None and older.name in timeline.choice.abandoned)
-    is_later_copy = is_copy and timeline.owner is not None and time <= timeline.owner.since
+    if newer.is_copy_of(older):
+        is_later_copy = time <= newer.in_use_since
+    else:
+        is_later_copy = timeline.choice is not None and older.name in timeline.choice.abandoned \
+            and timeline.owner is not None and time <= timeline.owner.since
     if newer.differs_from(older) >= time and (is_later_copy or timeline.is_surviving
                                               or older.differs_from(newer) >= time):
         return newer

@@ -105,7 +105,12 @@ def route_of(branch: Branch, start: LogEnd, until: int | None) -> Route:
         return _extended(route, start.sequence) if branch.last < start.sequence <= branch.timeline.promised else route
     if fit == Fit.AFTER_GAP:
         return replace(route, problem=problem_at(branch.timeline.name_of(start.sequence or 1), missing_segment()))
-    return replace(route, problem=problem_at(branch.timeline.name_of(sequence), Contradiction(
+    return diverging(route, sequence)
+
+
+def diverging(route: Route, sequence: int) -> Route:
+    """Return a route with the problem that this segment of its branch contradicts the backup."""
+    return replace(route, fit=Fit.DIVERGES, problem=problem_at(route.branch.timeline.name_of(sequence), Contradiction(
         "the segment is from another history of the log than the backup", advice=OTHER_HISTORY)))
 
 

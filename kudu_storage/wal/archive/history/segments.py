@@ -9,6 +9,8 @@ V3  Where the bytes cannot be compared, because Kudu has rewritten the log or th
 V4  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
 V5  If the backup has all of its last segment, an archived copy that cannot be read counts as absent. After a key
     rotation, that copy still has the old key.
+V6  Release 0.5.0 can delete a segment that it has truncated without archiving it again. The next one then reuses the
+    ids of operations. It replaces them only for the times after its first operation, or after a recorded truncation.
 """
 from __future__ import annotations
 
@@ -19,10 +21,19 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.wal.entry import EntryTally
-from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, DiskError, MissingKey, NotFound, Truncated
+from kudu_storage.errors import (
+    BadFormat,
+    Contradiction,
+    CorruptionError,
+    DiskError,
+    MissingKey,
+    MissingOperations,
+    NotFound,
+    Truncated,
+)
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.archive.history.routes import (
@@ -36,11 +47,11 @@ from kudu_storage.wal.archive.history.routes import (
 from kudu_storage.wal.archive.history.stored_timeline import SPOILT, StoredTimeline
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import Truncation
-from kudu_storage.wal.log_inspection import ENTRY_HEADER_BYTES, Found
+from kudu_storage.wal.log_inspection import ENTRY_HEADER_BYTES, Found, first_entries
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import Problem, error_class
 from kudu_storage.wal.segment_end import classify_end
-from kudu_storage.wal.segment_writers import continues, writer_of
+from kudu_storage.wal.segment_writers import continues, writer_id_of, writer_of
 from kudu_storage.wal.survey import is_same_tablet
 
 _ZEROS: Final = bytes(ENTRY_HEADER_BYTES)
@@ -74,6 +85,7 @@ class Continuation:
         surviving: The log's own directory, if one was given.
         truncations: Those of the route's directory, also where they began a later branch.
         replaced: The corrupt archived segments for which the surviving directory's stand in.
+        kept_index: The last operation that the deepest truncation since the backup is known to have kept, or None.
     """
 
     route: Route
@@ -84,6 +96,7 @@ class Continuation:
     surviving: Path | None = None
     truncations: set[Truncation] = field(default_factory=set)
     replaced: list[str] = field(default_factory=list)
+    kept_index: int | None = None
 
     @property
     def files(self) -> list[SegmentFile]:
@@ -119,9 +132,11 @@ class _Walk:
         self._is_opened = backup.last_operation()[0] != route.start.last
         self._before = own[-1] if own else None
         self._is_past = False
+        self._last_index = route.start.last.index
         self.name, self.is_surviving = "", False
         self.result = Continuation(route, [LogPart([SegmentFile(segment.path, segment.sequence) for segment in own],
-                                                   last_index=route.start.last.index if self._is_opened else None)])
+                                                   last_index=route.start.last.index if self._is_opened else None)],
+                                   kept_index=None if cut is None else cut.kept_index)
 
     def follow(self, leg: Leg) -> bool:
         """Return False once the time is reached. Raises CorruptionError or Unsupported."""
@@ -139,6 +154,7 @@ class _Walk:
                         self._require_successor(segment)
                     if self._is_past:       # This one only had to confirm the one before.
                         return False
+                    self._pass_truncation(part, segment)
                     self._add(part, segment, timeline)
         return True
 
@@ -168,6 +184,31 @@ class _Walk:
         except SPOILT:
             return os.path.getsize(path) <= own.file_size
 
+    def _pass_truncation(self, part: LogPart, segment: Segment) -> None:
+        """Raise MissingOperations if the segment follows a truncation that may be later than the time (V6)."""
+        if self._before is None or (reuse := self._reused_operation(part, segment)) is None:
+            return
+        kept_index, timestamp = reuse[0] - 1, reuse[1]
+        recorded = [cut.timestamp for cut in self._route.branch.truncations
+                    if cut.has_removed(writer_id_of(self._before.header), kept_index + 1)]
+        if self._until is not None and self._until <= min([timestamp, *recorded]):
+            self.result.is_cut = True
+            raise MissingOperations(
+                f"the log was truncated after entry {kept_index} at some time before {time_text(timestamp)}",
+                advice=f"use a later time{OR_SHORT_LOG}")
+        if self.result.kept_index is None or kept_index < self.result.kept_index:
+            self.result.kept_index = kept_index
+
+    def _reused_operation(self, part: LogPart, segment: Segment) -> tuple[int, int] | None:
+        """Return the index and the timestamp of a segment's first operation if an earlier one has had its id."""
+        with contextlib.suppress(*SPOILT):      # The replay reports that.
+            index = first_entries(segment.path).min_replicate_index
+            paths = (file.path for file in reversed(part.files) if file.sequence != segment.sequence)
+            if index and index <= self._last_index and (earlier := find_operation(paths, index)) \
+                    and (own := find_operation([segment.path], index)) and own[0] == earlier[0] and own != earlier:
+                return index, own[1]
+        return None
+
     def _add(self, part: LogPart, segment: Segment, timeline: StoredTimeline) -> None:
         is_last = timeline is self._route.branch.timeline and segment.sequence == timeline.last
         if timeline.acknowledged is not None:
@@ -181,6 +222,8 @@ class _Walk:
             part.files.pop()
         part.files.append(SegmentFile(segment.path, segment.sequence))
         self._before = segment
+        if segment.footer is not None and segment.footer.max_replicate_index > 0:
+            self._last_index = segment.footer.max_replicate_index
         if not is_complete:
             self.result.is_cut = is_last
             raise Truncated("the segment has no footer, so it was cut short or copied while it was being written",
