@@ -16,6 +16,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
     MissingOperations,
+    NotFound,
     ViewOutdated,
     WrongKey,
 )
@@ -169,7 +170,7 @@ class Rebuilding:
         """Rebuild a log of plain entries, or return None for the log of a tablet. Raises as one()."""
         archived = options.continuation
         segments, cut = _segments_of(files, options), archived.route.truncation if archived else None
-        if not is_plain_log(files, segments):
+        if not _has_plain_entries(files, options):
             if archived is not None and (not segments or (cut is not None and not cut.kept_index)):
                 _require_no_problem(ReplayReport(files.tablet_id, problems=options.archive_problems(0)), files)
                 since = f" since its truncation at {time_text(cut.timestamp)}" if cut else ""
@@ -296,6 +297,18 @@ def _segments_of(files: TabletFiles, options: ReplayOptions) -> list[SegmentFile
     if options.continuation is not None:
         return options.continuation.files
     return [] if files.log_dir is None else list_segments(files.log_dir)
+
+
+def _has_plain_entries(files: TabletFiles, options: ReplayOptions) -> bool:
+    tries = Attempts(files.wal_dir)
+    while True:
+        segments = _segments_of(files, options)
+        try:
+            return is_plain_log(files, segments)
+        except NotFound:
+            if segments == _segments_of(files, options):
+                raise
+            tries.pause()       # Log GC or a truncation has removed a segment since the listing.
 
 
 def _left_out_of(read: ReadReplica | None) -> LeftOut | None:

@@ -22,6 +22,7 @@ from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.protos import pb
+from kudu_storage.replay import new_log
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.backup.manifest import MANIFEST, recorded_end
 from kudu_storage.wal.reader import open_segment
@@ -406,6 +407,17 @@ def test_a_surviving_log_adds_what_was_not_archived_although_its_older_segments_
         os.truncate("survivor/wal-000000002", 50)
         assert rebuilt() == "abc"
         assert rebuilt(surviving="survivor") == rebuilt(surviving="log", branch=ID) == "abcd"
+
+
+def test_log_gc_right_after_the_listing_does_not_fail_the_rebuild_of_an_open_log(monkeypatch) -> None:
+    def open_after_log_gc(path: str):
+        log.gc()
+        return open_segment(path)
+
+    with opened() as log:
+        add(log, "abc")
+        monkeypatch.setattr(new_log, "open_segment", open_after_log_gc)
+        assert rebuilt("log", archive=None) == "c"
 
 
 # -- replacing a backup ------------------------------------------------------------------------------------------------
