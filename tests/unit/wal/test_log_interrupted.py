@@ -5,7 +5,7 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -38,11 +38,16 @@ def interrupted_at(line: int, call: Callable[[], Any]) -> BaseException | bool |
                 signal.raise_signal(signal.SIGINT)
         return trace
 
+    # Unlike a signal, a trace function can raise between an `except` block and its clean-up. sys.exception() would then
+    # stay set for all later tests, unless the call runs in a generator, which has an exception state of its own.
+    def isolated() -> Iterator[object]:
+        yield call()
+
     before = sys.gettrace()
     gc.disable()        # or the Ctrl-C may land in what another test left, where it is dropped
     try:
         sys.settrace(trace)
-        call()
+        list(isolated())
         take_what_waits()
     except BaseException as error:      # the traceback stays, as a notebook keeps it
         return error
@@ -128,6 +133,7 @@ def test_the_directory_is_unlocked_after_ctrl_c_at_any_line_of_open(tmp_path: Pa
         if came is True:
             break
         line += 1 if line < 100 else 5
+    assert sys.exception() is None
 
 
 @pytest.mark.slow
