@@ -9,7 +9,6 @@ G3  Encrypted segments are written under new file keys (files/encryption.E1) and
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
@@ -32,7 +31,6 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.layout import WALS, TabletFiles
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.protos import pb
 from kudu_storage.replay.output_directory import OutputDirectory
 from kudu_storage.replay.point_in_time import LeftOut
 from kudu_storage.wal.consumer_positions import consumer_file, consumer_files, consumer_names, consumer_path
@@ -40,10 +38,10 @@ from kudu_storage.wal.lineage import TRUNCATIONS_NAME, read_truncations
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.number_file import NumberFile
+from kudu_storage.wal.plain_entries import begins_with_plain_entry
 from kudu_storage.wal.reader import SegmentFile, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
 from kudu_storage.wal.survey import survey_files, survey_log
-from kudu_storage.wal.tools.entries import is_plain_entry
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +61,8 @@ def is_plain_log(files: TabletFiles, segments: Sequence[SegmentFile]) -> bool:
     with contextlib.suppress(CorruptionError, DecodeError):
         for file in segments:
             with open_segment(file.path) as segment:
-                for batch in itertools.chain.from_iterable(segment.scan(1)):
-                    return any(is_plain_entry(entry.replicate) for entry in pb.LogEntryBatchPB.FromString(batch).entry)
+                if (is_plain := begins_with_plain_entry(segment)) is not None:
+                    return is_plain
     return False
 
 

@@ -17,7 +17,6 @@ from kudu_storage.wal.reader import Segment
 # Values of kudu.log.LogEntryTypePB and kudu.consensus.OperationType.
 REPLICATE: Final = 1
 COMMIT: Final = 2
-NO_OP: Final = 1
 WRITE_OP: Final = 3
 ALTER_SCHEMA_OP: Final = 4
 # Clients of one tablet rarely use more than a few schemas; this only bounds the memory of a strange log.
@@ -142,8 +141,3 @@ def schema_of_alter(message: Any) -> Schema:
 def alter_failed(commit: pb.CommitMsg) -> bool:
     """Return whether this COMMIT of an ALTER_SCHEMA operation records a failure."""
     return any(op.HasField("failed_status") for op in commit.result.ops)
-
-
-def is_plain_entry(message: pb.ReplicateMsg) -> bool:
-    """Return whether an operation carries a program's own payload, as those of a Log or a RaftReplica do."""
-    return message.op_type == NO_OP and message.noop_request.HasField("payload_for_tests")

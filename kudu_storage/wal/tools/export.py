@@ -41,6 +41,7 @@ from kudu_storage.schema import types
 from kudu_storage.schema.cell_text import PythonValue, json_value, python_value
 from kudu_storage.schema.row_codec import RowOperation
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.wal.plain_entries import is_plain_entry
 from kudu_storage.wal.report import Problem
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA
 from kudu_storage.wal.tools.entries import (
@@ -52,7 +53,6 @@ from kudu_storage.wal.tools.entries import (
     SchemaHistory,
     alter_failed,
     decode_write_of,
-    is_plain_entry,
     schema_of_alter,
 )
 from kudu_storage.wal.tools.offline_log import OfflineLog, reading

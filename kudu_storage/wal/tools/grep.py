@@ -20,6 +20,7 @@ from kudu_storage.protos.text import short_debug_string
 from kudu_storage.schema.cell_text import debug_text
 from kudu_storage.schema.row_codec import RowOperation
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.wal.plain_entries import is_plain_entry
 from kudu_storage.wal.tools.entries import (
     ALTER_SCHEMA_OP,
     REPLICATE,
@@ -27,7 +28,6 @@ from kudu_storage.wal.tools.entries import (
     SchemaCache,
     SchemaHistory,
     decode_write_of,
-    is_plain_entry,
 )
 from kudu_storage.wal.tools.offline_log import OfflineLog, reading
 

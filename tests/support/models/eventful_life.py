@@ -39,6 +39,7 @@ with (Tablet if "rows" in job else Log).open(job["live"], **options) as store:
     log = store.log if "rows" in job else store
     if "kept" in job:
         log.truncate_after(job["kept"])
+        log.term += job["term_step"]
     for row in job.get("rows", ()):
         store.upsert(row)
         store.flush()
@@ -261,6 +262,7 @@ class EventfulLog(EventfulLife):
         super().__init__(root, luck, luck.randbytes(32) if seed % 2 else None)
         self.payloads: list[str] = []
         self.is_shared = seed % 3 == 0
+        self.elections = random.Random(f"elections {seed}")     # A truncation is often a new leader's.
 
     def open(self, path: Path, **options: Any) -> Log:
         return Log.open(path, create=True, key=self.key, durability="os", shared=self.is_shared,
@@ -270,6 +272,7 @@ class EventfulLog(EventfulLife):
         for _ in range(self.random.randint(1, 3)):
             if self.payloads and self.random.random() < 0.3:
                 store.truncate_after(self._cut(store.first_index))
+                store.term += self.elections.randrange(2)
             else:
                 store.append_many([payload.encode() for payload in self._more()]).wait()
 
@@ -291,4 +294,4 @@ class EventfulLog(EventfulLife):
 
     def plan_writes(self) -> dict[str, Any]:
         cut = {"kept": self._cut(min(self.content_in(self.live)))} if self.random.random() < 0.5 else {}
-        return {**cut, "payloads": self._more()}
+        return {**cut, "term_step": self.elections.randrange(2), "payloads": self._more()}

@@ -173,8 +173,9 @@ def test_a_truncation_that_was_not_recorded_is_a_fork(kept: int, later: str) -> 
     assert rebuilt(branch=ID) == "abc"
 
 
+@pytest.mark.parametrize("term", [1, 2])
 @pytest.mark.parametrize("is_recorded", [False, True])
-def test_a_truncated_segment_that_was_not_archived_again_changes_no_earlier_time(is_recorded: bool) -> None:
+def test_a_truncated_segment_that_was_not_archived_again_changes_no_earlier_time(is_recorded: bool, term: int) -> None:
     with opened() as log:
         log.append(b"a").wait()
         log.backup("backup")
@@ -183,7 +184,7 @@ def test_a_truncated_segment_that_was_not_archived_again_changes_no_earlier_time
         between = now()
         log.append(b"Y").wait()
     before = now()
-    after = truncate_without_archive(is_recorded=is_recorded)
+    after = truncate_without_archive(term, is_recorded=is_recorded)
     assert (rebuilt(), rebuilt(at=between), rebuilt(at=before, allow_short_log=True)) == ("abcd", "aX", "aXY")
     with pytest.raises(MissingOperations, match="truncated after entry 1"):
         restore("archive", "log", "restored", at=before)
@@ -194,7 +195,8 @@ def test_a_truncated_segment_that_was_not_archived_again_changes_no_earlier_time
             rebuilt(at=after)
 
 
-def test_a_truncation_that_only_the_segments_show_moves_the_consumers_of_a_backup() -> None:
+@pytest.mark.parametrize("term", [1, 2])
+def test_a_truncation_that_only_the_segments_show_moves_the_consumers_of_a_backup(term: int) -> None:
     with opened() as log:
         log.append_many([b"a", b"X", b"Y"]).wait()
         with log.consumer("mail", timeout=0) as mail:
@@ -202,18 +204,19 @@ def test_a_truncation_that_only_the_segments_show_moves_the_consumers_of_a_backu
             mail.commit()
         log.backup("backup")
         log.drop_consumer("mail")
-    truncate_without_archive(is_recorded=False)
+    truncate_without_archive(term, is_recorded=False)
     assert rebuilt() == "abcd"
     with Log.open("new") as log:
         assert log.consumers()["mail"].position == 2
 
 
-def truncate_without_archive(*, is_recorded: bool) -> int:
+def truncate_without_archive(term: int, *, is_recorded: bool) -> int:
     """Keep one entry, and let log GC delete its segment. Returns a time between the truncation and the next entry."""
     with opened(archive=None) as log:
         log.reset_archive()
         log.truncate_after(1)
         after = now()
+        log.term = term
         log.append_many([b"b", b"c"]).wait()
         assert log.gc().segments == 1
     if not is_recorded:

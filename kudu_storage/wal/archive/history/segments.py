@@ -9,8 +9,10 @@ V3  Where the bytes cannot be compared, because Kudu has rewritten the log or th
 V4  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
 V5  If the backup has all of its last segment, an archived copy that cannot be read counts as absent. After a key
     rotation, that copy still has the old key.
-V6  Release 0.5.0 can delete a segment that it has truncated without archiving it again. The next one then reuses the
-    ids of operations. It replaces them only for the times after its first operation, or after a recorded truncation.
+V6  Release 0.5.0 can delete a segment that it has truncated without archiving it again. The next one then repeats
+    indexes. It replaces those operations only for the times after its first one, or after a recorded truncation.
+    Raft repeats indexes too, in a later term, and what it replaces counts at no time. So a later term shows a
+    truncation only at a new writer's first plain entry.
 """
 from __future__ import annotations
 
@@ -48,6 +50,7 @@ from kudu_storage.wal.archive.history.stored_timeline import SPOILT, StoredTimel
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import Truncation
 from kudu_storage.wal.log_inspection import ENTRY_HEADER_BYTES, Found, first_entries
+from kudu_storage.wal.plain_entries import begins_with_plain_entry
 from kudu_storage.wal.reader import Segment, SegmentFile, open_segment, renamed
 from kudu_storage.wal.report import Problem, error_class
 from kudu_storage.wal.segment_end import classify_end
@@ -132,7 +135,7 @@ class _Walk:
         self._is_opened = backup.last_operation()[0] != route.start.last
         self._before = own[-1] if own else None
         self._is_past = False
-        self._last_index = route.start.last.index
+        self._last_index, self._last_writer_id = route.start.last.index, route.start.writer_id
         self.name, self.is_surviving = "", False
         self.result = Continuation(route, [LogPart([SegmentFile(segment.path, segment.sequence) for segment in own],
                                                    last_index=route.start.last.index if self._is_opened else None)],
@@ -186,9 +189,9 @@ class _Walk:
 
     def _pass_truncation(self, part: LogPart, segment: Segment) -> None:
         """Raise MissingOperations if the segment follows a truncation that may be later than the time (V6)."""
-        if self._before is None or (reuse := self._reused_operation(part, segment)) is None:
+        if self._before is None or (first := self._first_after_truncation(part, segment)) is None:
             return
-        kept_index, timestamp = reuse[0] - 1, reuse[1]
+        kept_index, timestamp = first[0] - 1, first[1]
         recorded = [cut.timestamp for cut in self._route.branch.truncations
                     if cut.has_removed(writer_id_of(self._before.header), kept_index + 1)]
         if self._until is not None and self._until <= min([timestamp, *recorded]):
@@ -199,13 +202,15 @@ class _Walk:
         if self.result.kept_index is None or kept_index < self.result.kept_index:
             self.result.kept_index = kept_index
 
-    def _reused_operation(self, part: LogPart, segment: Segment) -> tuple[int, int] | None:
-        """Return the index and the timestamp of a segment's first operation if an earlier one has had its id."""
+    def _first_after_truncation(self, part: LogPart, segment: Segment) -> tuple[int, int] | None:
+        """Return the index and the timestamp of a segment's first operation if it shows a truncation (V6)."""
+        is_new_writer = writer_id_of(segment.header) != self._last_writer_id
         with contextlib.suppress(*SPOILT):      # The replay reports that.
             index = first_entries(segment.path).min_replicate_index
             paths = (file.path for file in reversed(part.files) if file.sequence != segment.sequence)
             if index and index <= self._last_index and (earlier := find_operation(paths, index)) \
-                    and (own := find_operation([segment.path], index)) and own[0] == earlier[0] and own != earlier:
+                    and (own := find_operation([segment.path], index)) and own != earlier \
+                    and (own[0] == earlier[0] or (is_new_writer and begins_with_plain_entry(segment))):
                 return index, own[1]
         return None
 
@@ -223,7 +228,7 @@ class _Walk:
         part.files.append(SegmentFile(segment.path, segment.sequence))
         self._before = segment
         if segment.footer is not None and segment.footer.max_replicate_index > 0:
-            self._last_index = segment.footer.max_replicate_index
+            self._last_index, self._last_writer_id = segment.footer.max_replicate_index, writer_id_of(segment.header)
         if not is_complete:
             self.result.is_cut = is_last
             raise Truncated("the segment has no footer, so it was cut short or copied while it was being written",
