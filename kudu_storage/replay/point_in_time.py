@@ -36,8 +36,11 @@ def has_columns_of(found: SettledRows, archived: Continuation | None) -> bool:
         return True
     if superblock.schema_version > version and not same_columns(superblock.schema, found.schema):
         return False
-    return not version or at > found.first_timestamp \
-        or (archived is not None and archived.route.branch.schema_version_before(at) == version)
+    if not version or at > found.first_timestamp:
+        return True
+    # Log GC in a backup that was opened can remove all its operations, so the log may begin after the backup's end.
+    return archived is not None and (0 < archived.route.start.timestamp < at
+                                     or archived.route.branch.schema_version_before(at) == version)
 
 
 def require_no_backup(files: TabletFiles, archived: Continuation | None) -> None:

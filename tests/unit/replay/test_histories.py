@@ -502,6 +502,26 @@ def test_a_backup_that_was_opened_and_flushed_gets_all_later_writes(is_pending: 
     assert rebuilt_rows() == [(1, "second"), (2, "old"), (4, "washer")]
 
 
+def test_a_time_after_a_backup_has_its_columns_although_log_gc_has_run_in_it() -> None:
+    with shop() as tablet:
+        collect(tablet)
+        tablet.insert((3, "nut"))
+        with_item = tablet.now()
+        tablet.new_table_alterer().drop_column("item").alter()
+        tablet.backup("backup")
+        without_item = tablet.now()
+        alterer = tablet.new_table_alterer()
+        alterer.add_column("price", "int64")
+        alterer.alter()
+    without_last_commit()
+    with Tablet.open("backup", maintenance="manual") as backup:
+        backup.flush()
+        assert backup.log.gc().segments
+    assert rebuilt_rows(at=without_item) == [(1,), (2,), (3,)]
+    with pytest.raises(MissingOperations, match="columns of that time"):
+        rebuilt_rows(at=with_item)
+
+
 def test_a_time_before_the_backup_has_the_columns_of_then_or_is_refused() -> None:
     with shop() as tablet:
         with_item = tablet.now()
