@@ -48,6 +48,7 @@ NOT_APPLIED: Final = "not applied, because another operation of its atomic batch
 CONDITIONAL_RETRY_S: Final = 1800.0
 # A larger batch seldom has only one tablet, and would then be routed twice.
 _DIRECT_ROWS_MAX: Final = 64
+_NO_TABLET: Final = -1
 _NO_SLOTS: Final[Mapping[int, WriteSlot]] = {}
 
 
@@ -113,21 +114,32 @@ class Writer:
         began_at = asyncio.get_running_loop().time()
         tablets = await self._cluster.locations.map_of(table, deadline)
         parts, uncovered = tablets.router.split(batch)
-        return await self._write_routed(table, batch, tablets, parts, uncovered, began_at, deadline,
-                                        conditions=conditions)
+        written = Written(conditions)
+        if conditions is not None and conditions.is_atomic and (uncovered or len(parts) > 1):
+            return await self._write_atomic(table, batch, written, began_at, deadline)
+        left = await self._write_parts(table, tablets, parts, written, deadline)
+        return await self._write_rest(table, batch, tablets, left, uncovered, written, began_at, deadline)
 
     async def write_in_order(self, table: TableInfo, batch: RowBatch, deadline: Deadline, turns: WriteOrder) -> Written:
         """Like write(), but at each tablet the batch follows those that were submitted earlier to the same order."""
         began_at = asyncio.get_running_loop().time()
         async with turns.routing:
             tablets = await self._cluster.locations.map_of(table, deadline)
+            await turns.route_with(tablets)
             parts, uncovered = tablets.router.split(batch)
             places = {part.tablet: turns.take(tablets.tablets[part.tablet].id) for part in parts}
+            if uncovered:
+                places[_NO_TABLET] = turns.take(None)
+        written = Written()
         try:
-            return await self._write_routed(table, batch, tablets, parts, uncovered, began_at, deadline, places)
+            left = await self._write_parts(table, tablets, parts, written, deadline, places)
+            if uncovered and (lost := await places[_NO_TABLET].begin()) is not None:
+                written.lost.append(Lost(memoryview(array("q", uncovered)), lost))
+                uncovered = []
+            return await self._write_rest(table, batch, tablets, left, uncovered, written, began_at, deadline)
         finally:
             for place in places.values():       # also those whose rows found another tablet, or that were cancelled
-                place.end()
+                place.end(written.lost[-1].error if written.lost else None)
 
     # -- direct calls: send(), then outcome_of() or adopt() or both, and always release() ------------------------------
     def send(self, table: TableInfo, batch: RowBatch, timeout_s: float,
@@ -176,16 +188,6 @@ class Writer:
         self._cluster.request_ids.end(sent.request)
 
     # -- routing and retries -------------------------------------------------------------------------------------------
-    async def _write_routed(self, table: TableInfo, batch: RowBatch, tablets: TabletMap, parts: list[RoutedRows],
-                            uncovered: list[int], began_at: float, deadline: Deadline,
-                            places: Mapping[int, WriteSlot] = _NO_SLOTS,
-                            conditions: BatchConditions | None = None) -> Written:
-        written = Written(conditions)
-        if conditions is not None and conditions.is_atomic and (uncovered or len(parts) > 1):
-            return await self._write_atomic(table, batch, written, began_at, deadline)
-        left = await self._write_parts(table, tablets, parts, written, deadline, places)
-        return await self._write_rest(table, batch, tablets, left, uncovered, written, began_at, deadline)
-
     async def _write_atomic(self, table: TableInfo, batch: RowBatch, written: Written, newer_than: float,
                             deadline: Deadline) -> Written:
         """Route an atomic batch with a newer map. Raises InvalidArgument if it spans tablets (B4), or ClusterError."""
