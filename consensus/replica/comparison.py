@@ -15,8 +15,8 @@ X3  A leader in doubt waits for one heartbeat interval before it goes on (agreem
 X4  A learner is promoted only once it has agreed on the operations up to the active config, and keeps up.
 X5  A member that diverges stops, unless new code may have met something old: an operation from before this process, or
     once, a snapshot that was loaded over what the constructor had made. It then gets a fresh snapshot from a peer.
-    Meanwhile it logs and votes in Raft, but applies and serves nothing. A database that its peers may lack is never
-    replaced, and a suspect error is no matter of code.
+    Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none
+    (disk_state.K6). The hash of a first state and a suspect error are no matter of code.
 """
 from __future__ import annotations
 
@@ -87,10 +87,10 @@ class _Link:
 class Comparison:
     """Implements state_machine.Witness for one replica. `note` is called with a sentence for its history."""
 
-    def __init__(self, me: str, path: str, disk: Disk, versions: Versions, host: Host, note: Callable[[str], None], *,
-                 is_on_disk: bool) -> None:
+    def __init__(self, me: str, path: str, disk: Disk, versions: Versions, host: Host, note: Callable[[str], None]
+                 ) -> None:
         self._me, self._path, self._disk, self._host, self._note = me, path, disk, host, note
-        self.versions, self._is_on_disk = versions, is_on_disk
+        self.versions, self._is_on_disk = versions, host._disk_state is not None
         self.ask: Ask | None = None     # None if the transport cannot carry the comparison
         self.rolled_back: dict[int, str] = {}
         self.wanted_snapshot_index = 0      # While it is not 0, the member waits for the snapshot of X5.
@@ -403,9 +403,8 @@ class Comparison:
             versions.uses = versions.uses_until(index - 1)
         state, is_old = self._host._disk_state, index <= max(self._log_ends.values())
         blames_load = not is_old and state is not None and state.is_loaded and outcome != SUCCESS
-        may_be_only_copy = index == 1 or (state is not None and state.has_outgrown_snapshot)
         would_recur = SUSPECT in outcome or versions.newest_of(winners) > versions.own
-        is_curable = self._host._has_snapshots and self._peers_of(member) and not (may_be_only_copy or would_recur)
+        is_curable = self._host._has_snapshots and self._peers_of(member) and index > 1 and not would_recur
         if is_curable and (is_old or (blames_load and not self._has_blamed_load)):
             self._has_blamed_load |= blames_load
             self.wanted_snapshot_index = index
@@ -422,6 +421,10 @@ class Comparison:
         peers = member.raft.state.configs.active.peers
         return [peer.peer_id for peer in peers if peer.peer_id != self._me] if self.ask else []
 
+    @property
+    def _outgrown_bytes(self) -> int:
+        return 0 if self._host._disk_state is None else self._host._disk_state.outgrown_bytes
+
     def is_cured_by(self, snapshot: StateSnapshot) -> bool:
         return 0 < self.wanted_snapshot_index <= snapshot.last.index
 
@@ -432,11 +435,12 @@ class Comparison:
         while self._member is member and names and attempts < _SNAPSHOT_ATTEMPTS:
             for name in list(names):
                 with contextlib.suppress(RpcError, *MALFORMED):
-                    _, extras = await self._fetch(member, name, _NO_OUTCOMES, wants_snapshot=self.wanted_snapshot_index)
+                    _, extras = await self._fetch(member, name, _NO_OUTCOMES, wants_snapshot=self.wanted_snapshot_index,
+                                                  outgrown_bytes=self._outgrown_bytes)
                     if extras.get("sends_snapshot"):
                         names.sort(key=name.__ne__)
                         break
-                    if "sends_snapshot" not in extras:      # It has diverged too, or is of an earlier release.
+                    if "sends_snapshot" not in extras:      # It cannot help, or is of an earlier release.
                         names.remove(name)
             else:
                 attempts += 1
@@ -444,9 +448,10 @@ class Comparison:
         if self._member is member:
             self._host._fail(error)
 
-    def _offer(self, peer: str, index: int) -> dict[str, bool]:
+    def _offer(self, peer: str, index: int, outgrown_bytes: int) -> dict[str, bool]:
         """Return the extras of the response to a peer that wants a snapshot with this operation."""
-        if not index or peer not in self._links or self._core.divergence or not self._host._has_snapshots:
+        if not index or peer not in self._links or self._core.divergence or not self._host._has_snapshots \
+                or outgrown_bytes > self._outgrown_bytes:
             return {}
         return {"sends_snapshot": self.agreed_index >= index and self._host._offer_snapshot(peer, index)}
 
@@ -549,7 +554,8 @@ class Comparison:
             raise ReplicaClosed("the replica is not running")
         try:
             speaker, (first, last, is_in_doubt), extras = self._decode(member, request)
-            first, last, snapshot_index = int(first), min(int(last), FOR_EVER), int(extras.get("wants_snapshot", 0))
+            first, last = int(first), min(int(last), FOR_EVER)
+            wanted = int(extras.get("wants_snapshot", 0)), int(extras.get("outgrown_bytes", 0))
         except MALFORMED as error:
             raise BadFrame(f"cannot parse a request to compare outcomes: {error}") from None
         if (link := self._links.get(speaker)) is not None:
@@ -590,7 +596,7 @@ class Comparison:
             await self._try_to_store()
         if member is not self._member:
             raise ReplicaClosed("the replica has stopped")
-        return self._encode(member, outcomes, abstains_after=abstains_after(), **self._offer(speaker, snapshot_index))
+        return self._encode(member, outcomes, abstains_after=abstains_after(), **self._offer(speaker, *wanted))
 
     def _encode(self, member: Member, content: Outcomes | list[int], **extras: int) -> bytes:
         # An operation that older voters have let in may yet be rejected by them.

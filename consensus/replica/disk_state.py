@@ -19,6 +19,9 @@ K4  The snapshot before an empty log is a leader's or a backup. The state may ha
 K5  A state at index 0 may be empty, or a database that predates the log. So may a snapshot of it, if a volume was not
     mounted at the first start. An empty state is never the larger one, so it never replaces the database. The smaller
     one may be a database that has shrunk since, so a copy of it is set aside.
+K6  The peers may lack a database that was larger than its first snapshot, so its size is recorded. Only a peer with at
+    least that size may replace it after a divergence (replica/comparison.X5). A leader's snapshot has to, once the
+    member has fallen behind the log, and a copy is set aside first.
 """
 from __future__ import annotations
 
@@ -26,17 +29,18 @@ import asyncio
 import concurrent.futures
 import inspect
 import logging
+import math
 import operator
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from consensus.replica.disk_machine import DiskStateMachine
-from consensus.replica.load_marker import LoadMarker
 from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine, has_state_hash
+from consensus.replica.state_record import StateRecord
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.background.blocking import to_the_end, wrap_future
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
@@ -47,11 +51,12 @@ _log = logging.getLogger(__name__)
 class DiskState(StateMachine):
     """Stands between the applier and a DiskStateMachine (K1)."""
 
-    def __init__(self, machine: DiskStateMachine, directories: SnapshotDirectories, loading: LoadMarker,
+    def __init__(self, machine: DiskStateMachine, directories: SnapshotDirectories, record: StateRecord,
                  set_aside: Callable[[list[str]], str]) -> None:
-        self._machine, self._directories, self.loading, self._set_aside = machine, directories, loading, set_aside
+        self._machine, self._directories, self.record, self._set_aside = machine, directories, record, set_aside
         self.resumed_index = 0      # The state had this operation when the log was opened.
         self.is_loaded = self.has_outgrown_snapshot = False     # also as of then
+        self.outgrown_bytes = 0     # K6
         self._saving = asyncio.Lock()
 
     @property
@@ -69,10 +74,15 @@ class DiskState(StateMachine):
         return isinstance(error, ResultUnavailable) or self._machine.is_deterministic_error(error)
 
     # -- loading -------------------------------------------------------------------------------------------------------
-    async def resume(self, snapshot: StateSnapshot | None, index: int | None, *, is_log_empty: bool) -> None:
+    async def resume(self, snapshot: StateSnapshot | None, index: int | None, outgrown_bytes: int, *,
+                     is_log_empty: bool) -> None:
         """Prepare the state for the operations after `snapshot`. Its `index` is None after an interrupted load."""
         self.is_loaded = self.has_outgrown_snapshot = False
+        self.outgrown_bytes = outgrown_bytes
         if snapshot is not None and (index is None or await self._needs(snapshot, index, is_log_empty=is_log_empty)):
+            if outgrown_bytes and is_log_empty and index is not None:
+                await self._measure(index, math.inf, "began larger than its group's, and has fallen behind the log")
+                await self._record_outgrown(0)
             index = await self._load(snapshot)
         self.resumed_index = index or 0
 
@@ -83,20 +93,32 @@ class DiskState(StateMachine):
             return index < snapshot.manifest.machine_index
         check_loadable(self._machine, snapshot)
         stored_bytes = await to_the_end(self._directories.content_bytes, snapshot.manifest)       # K5
+        found_bytes = await self._measure(
+            0, stored_bytes, "has applied no operation, and is smaller than the one with which its group began")
+        if found_bytes is not None and found_bytes > stored_bytes:
+            await self._record_outgrown(found_bytes)
+            self.has_outgrown_snapshot = True
+        return found_bytes is None or found_bytes < stored_bytes
+
+    async def _measure(self, index: int, kept_below_bytes: float, why: str) -> int | None:
+        """Return the size of the saved state, or None if it has no files. A copy below that size is set aside."""
         try:
-            saved = await self.save(0, partial(asyncio.sleep, 0))
-        except FileNotFoundError:       # The state has no files yet.
-            return True
+            saved = await self.save(index, partial(asyncio.sleep, 0))
+        except FileNotFoundError:
+            return None
         try:
             found_bytes = await to_the_end(self._directories.content_bytes, saved)
-            if 0 < found_bytes < stored_bytes:
+            if 0 < found_bytes < kept_below_bytes:
                 copy = await to_the_end(self._set_aside, [self._directories.path_of(saved.name)])
-                _log.warning("the state machine has applied no operation, and is smaller than the database with which "
-                             "its group began; that one is loaded, and the smaller one is saved in %s", copy)
+                _log.warning("the state machine's database %s; a snapshot replaces it, and it is saved in %s",
+                             why, copy)
         finally:
             await to_the_end(self._directories.remove, saved.name)
-        self.has_outgrown_snapshot = found_bytes > stored_bytes
-        return found_bytes < stored_bytes
+        return found_bytes
+
+    async def _record_outgrown(self, size_bytes: int) -> None:
+        await to_the_end(self.record.set_outgrown_bytes, size_bytes)
+        self.outgrown_bytes = size_bytes
 
     async def _load(self, snapshot: StateSnapshot) -> int:
         machine, manifest = self._machine, snapshot.manifest
@@ -104,12 +126,12 @@ class DiskState(StateMachine):
         _log.info("loading the snapshot of operation %s into the state machine", snapshot.last)
         index = 0
         if manifest is None:
-            await to_the_end(self.loading.set)
+            await to_the_end(self.record.begin_load)
             await _completed("restore", machine.restore(snapshot.data))     # type: ignore[func-returns-value]
         else:
             name = await to_the_end(self._directories.readable, manifest)
             try:
-                await to_the_end(self.loading.set)
+                await to_the_end(self.record.begin_load)
                 await _completed("load", await to_the_end(machine.load, self._directories.path_of(name)))
             finally:
                 if name != manifest.name:
@@ -119,7 +141,7 @@ class DiskState(StateMachine):
                     f"after load(), the state machine's applied_index() is {index}, but it was "
                     f"{manifest.machine_index} when the snapshot was taken",
                     advice="save() must write the state and its index as of pin_view(), and load() must replace both")
-        await to_the_end(self.loading.clear)
+        await to_the_end(self.record.end_load)
         self.is_loaded = True
         return index
 

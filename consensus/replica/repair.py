@@ -224,7 +224,8 @@ class Repair:
         if LOG in parts and self._is_on_disk:
             make_directory(self._path(LOG), self._disk)
             record_losses(self._path(LOG), self._disk, is_loading=is_loading or losses.is_loading,
-                          had_snapshot=losses.had_snapshot, group_id=losses.group_id)
+                          had_snapshot=losses.had_snapshot, group_id=losses.group_id,
+                          outgrown_bytes=losses.outgrown_bytes)
         return copy
 
     def _locked(self) -> contextlib.AbstractContextManager[object]:

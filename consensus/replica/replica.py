@@ -52,7 +52,6 @@ from consensus.replica.directory_transfer import IncomingDirectory, is_part
 from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.first_start import is_from_former_group
-from consensus.replica.load_marker import LoadMarker
 from consensus.replica.membership import Membership
 from consensus.replica.readiness import CatchUpWatch, why_not_ready
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
@@ -65,6 +64,7 @@ from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
 from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine, has_state_hash
+from consensus.replica.state_record import StateRecord
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.tls import Tls, check_tls
@@ -209,8 +209,8 @@ class RaftReplica(ReplicaCalls):
             "create": True, "tablet_id": self.tablet_id, "disk": self._disk}
         self._snapshots = SnapshotManager(snapshot_path(self.folder, self.tablet_id), parse_bytes(snapshot_every),
                                       self._disk, self._agreed_state)
-        loading = LoadMarker(os.path.join(self.folder, LOG, self.tablet_id), self._disk)
-        self._disk_state = DiskState(sm, self._snapshots.directories, loading,
+        record = StateRecord(os.path.join(self.folder, LOG, self.tablet_id), self._disk)
+        self._disk_state = DiskState(sm, self._snapshots.directories, record,
                                      partial(set_aside, self.folder, self.tablet_id, disk=self._disk)) \
             if isinstance(sm, DiskStateMachine) else None
         self._incoming = IncomingDirectory(self._snapshots.directories)
@@ -238,7 +238,7 @@ class RaftReplica(ReplicaCalls):
                                      lambda: self._running, self._trail.note)
         self._stalls = StallWatch(me, self._trail.note)
         self._comparison = Comparison(me, kinds.OUTCOMES.path(self.folder, self.tablet_id), self._disk,
-                                      Versions(me, sm), self, self._trail.note, is_on_disk=self._disk_state is not None)
+                                      Versions(me, sm), self, self._trail.note)
         self._snapshots.on_stored = partial(self._record, had_snapshot=True)
         self._has_versions = self._comparison.versions.is_checked
         self._executor: object = None       # held from start() until the files are closed
@@ -368,7 +368,8 @@ class RaftReplica(ReplicaCalls):
             losses, last_index = await to_the_end(read_losses, found.log.path), found.recovered.last_index
             applied = None if losses.is_loading and found.snapshot else await self._disk_state._applied_index()
             self._repair.check_state(found, losses, applied or 0, can_load=self._has_snapshots)
-            await self._disk_state.resume(found.snapshot, applied, is_log_empty=found.first_index > last_index)
+            await self._disk_state.resume(found.snapshot, applied, losses.outgrown_bytes,
+                                          is_log_empty=found.first_index > last_index)
         elif found.snapshot is not None:
             check_loadable(self.machine, found.snapshot)
             restored: Any = self.machine.restore(found.snapshot.data)       # type: ignore[func-returns-value]
@@ -722,7 +723,7 @@ class RaftReplica(ReplicaCalls):
             self._snapshots.discard(snapshot.manifest)
             return
         if self._disk_state is not None and self._comparison.is_cured_by(snapshot):
-            await to_the_end(self._disk_state.loading.set)      # Its index does not show that the state is wrong.
+            await to_the_end(self._disk_state.record.begin_load)        # Its index does not show that it is wrong.
         await self._snapshots.write(snapshot)
         member = self._require_running()
         if self._needs(member, snapshot):

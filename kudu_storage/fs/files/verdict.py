@@ -87,6 +87,7 @@ class Losses(NamedTuple):
     is_loading: bool = False            # Its state on disk is worthless until a snapshot has been loaded into it.
     had_snapshot: bool = False          # That state cannot be rebuilt from the log (V5).
     group_id: int = 0                   # It tells whose state this is after the loss of the metadata.
+    outgrown_bytes: int = 0             # The size of that state when it was found larger than its first snapshot.
 
 
 class ReplicaFiles(NamedTuple):

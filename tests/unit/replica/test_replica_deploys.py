@@ -4,6 +4,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
+import random
 import shlex
 import shutil
 import sqlite3
@@ -16,6 +18,8 @@ from support.replicas.replica_group import TIMING
 from support.waiting import in_loop, until
 
 from consensus import DiskStateMachine, StateDiverged, StateMachine, Timeout
+from kudu_storage.errors import NoSpace
+from kudu_storage.fs import Disk
 
 pytestmark = pytest.mark.simulated
 A_WHILE_S = 3 * TIMING.election_timeout_us / 1e6
@@ -318,7 +322,7 @@ async def test_an_unused_group_without_snapshots_accepts_a_new_table(tmp_path):
 # -- a database that predates the log ----------------------------------------------------------------------------------
 def database(kind, path, *, is_empty=False):
     machine = kind(path)
-    if kind is OnSqlite and not is_empty:
+    if issubclass(kind, OnSqlite) and not is_empty:
         machine.db.execute("insert into ops values (null, 0, ?)", [b"from before"])
     elif not is_empty:
         machine.tablet.insert_many([(0, 0, None), (1, 0, b"from before")])
@@ -355,17 +359,73 @@ async def test_a_database_that_has_shrunk_before_the_first_operation_is_set_asid
     assert machine.payloads() == [b"from before, and long"] and OnSqlite(copy).payloads() == [b"short"]
 
 
+async def mount_late(group, names):
+    """These members began on empty volumes, and are started once on their real databases."""
+    await asyncio.gather(*[replica.ready() for replica in group.replicas.values()])
+    for name in names:
+        await group.stop(name)
+        await (await group.start(name, sm=database(OddOnDisk, group.folder / f"real {name}"))).ready()
+
+
+@pytest.mark.parametrize("was_started", [False, True], ids=["at its first start", "at a later start"])
 @in_loop
-async def test_no_snapshot_replaces_a_database_that_the_peers_lack(tmp_path):
+async def test_no_snapshot_replaces_a_database_that_the_peers_lack(tmp_path, was_started):
     async with Members(tmp_path, kind=OddOnDisk) as group:
-        await asyncio.gather(*[replica.ready() for replica in group.replicas.values()])
+        await mount_late(group, "a" * was_started)
         await group.stop("a")
         with pytest.raises(KeyError):
             await (await group.leader()).propose(b"!no")
-        database(OnSqlite, tmp_path / "real").close()
-        (real := OddOnDisk(tmp_path / "real")).accepts.add(b"!no")
+        database(OnSqlite, group.folder / "real a", is_empty=was_started).close()
+        (real := OddOnDisk(group.folder / "real a")).accepts.add(b"!no")
         await group.stopped(await group.start("a", sm=real))
         assert real.payloads()[0] == b"from before"
+
+
+@in_loop
+async def test_a_peer_that_has_the_database_too_sends_its_snapshot(tmp_path):
+    async with Members(tmp_path, kind=OddOnDisk) as group:
+        await mount_late(group, "abc")
+        await group.stop("a")
+        with pytest.raises(KeyError):
+            await (await group.leader()).propose(b"!no")
+        (real := OddOnDisk(group.folder / "real a")).accepts.add(b"!no")
+        replica = await group.start("a", sm=real)
+        await until(lambda: replica.status().snapshot_index > 1, "the snapshot to arrive")
+        await replica.ready()
+        assert real.payloads() == [b"from before"]
+
+
+@in_loop
+async def test_a_database_that_the_peers_lack_is_set_aside_before_a_leaders_snapshot(tmp_path):
+    async with Members(tmp_path, kind=OddOnDisk, segment_size="64KiB") as group:
+        await mount_late(group, "a")
+        await group.stop("a")
+        for _ in range(4):
+            await (await group.leader()).propose_many([random.Random(1).randbytes(70_000)] * 4)
+            await asyncio.gather(*[group.replicas[name].snapshot() for name in "bc"])
+        for name in "bc":       # Their log caches still have the operations.
+            await group.stop(name)
+            await group.start(name)
+        await (replica := await group.start("a", sm=(real := OddOnDisk(group.folder / "real a")))).ready(60)
+        (copy,) = tmp_path.glob(f"a/set-aside/{replica.tablet_id}/**/db")
+        assert len(real.payloads()) == 16 and OnSqlite(copy).payloads() == [b"from before"]
+
+
+@in_loop
+async def test_a_member_that_cannot_store_a_fresh_snapshot_stops_waiting_for_one(tmp_path):
+    class WithoutRoomForSnapshots(Disk):
+        def rename(self, source, target):
+            if os.path.basename(os.path.dirname(target)) == "snapshots":
+                raise NoSpace("No space left on device", path=target)
+            super().rename(source, target)
+
+    async with Members(tmp_path, kind=OddOnDisk) as group:
+        await mount_late(group, "")
+        await group.stop("a")
+        with pytest.raises(KeyError):
+            await (await group.leader()).propose(b"!no")
+        (machine := group.machine("a")).accepts.add(b"!no")
+        await group.stopped(await group.start("a", sm=machine, disk=WithoutRoomForSnapshots()))
 
 
 @in_loop
