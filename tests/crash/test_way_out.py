@@ -5,8 +5,6 @@ The faults come from the table of files, so a new kind of file is covered withou
 from __future__ import annotations
 
 import itertools
-import os
-import random
 import re
 import shlex
 import shutil
@@ -15,8 +13,8 @@ from pathlib import Path
 import pytest
 from support.commands import run_ours
 from support.effort import some
-from support.files.way_out import CONFIGURATIONS, DURABILITIES, SHAPES, Store, copy_sparse, make_equal, value_of
-from support.wal.stored_faults import FAULTS, inject
+from support.files.way_out import CONFIGURATIONS, DURABILITIES, SHAPES, Store, copy_sparse, make_equal, strike, value_of
+from support.wal.stored_faults import FAULTS
 
 from kudu_storage.errors import DiskError, MissingKey
 from kudu_storage.fs.files import kinds
@@ -38,24 +36,12 @@ def faults_of(store: Store) -> list[tuple[kinds.FileKind, Path, str]]:
     return found
 
 
-def strike(store: Store, path: Path, fault: str) -> None:
-    luck, earlier = random.Random(f"{path.name[:12]} {fault}"), store.earlier / path.relative_to(store.path)
-    if fault == "overwritten":
-        path.write_bytes(luck.randbytes(min(path.stat().st_size, 1 << 16) or 600 if path.exists() else 600))
-    elif fault == "stale":
-        if earlier.exists():
-            copy_sparse(earlier, path)
-    elif path.stat().st_size:
-        os.truncate(path, min(path.stat().st_size, 1 << 20))
-        inject(fault, path, luck)
-
-
 @STORES
 def test_each_fault_in_each_file_has_a_way_out(tmp_path, options) -> None:
     store = Store(tmp_path, *options)
     for kind, path, fault in some(faults_of(store), 24, seed=sum(map(len, options))):
         store.reset()
-        strike(store, path, fault)
+        strike(path, fault, store.earlier / path.relative_to(store.path))
         try:
             outcome = store.go_on()
             has_key = store.configuration == "encrypted" and kind is kinds.INSTANCE

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from support.commands import Ended, run_ours
+from support.wal.stored_faults import inject
 
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage.errors import KuduStorageError
@@ -30,6 +31,20 @@ def value_of(key: int, version: int = 0) -> bytes:
 def command_in(text: str) -> list[str] | None:
     found = re.search(r"`kudu-storage (repair [^`]+)`", text)
     return found and shlex.split(found[1])
+
+
+def strike(path: Path, fault: str, earlier: Path, luck: random.Random | None = None) -> None:
+    """Give a file one fault. A stale file is replaced by `earlier`."""
+    luck = luck or random.Random(f"{path.name[:12]} {fault}")
+    if fault == "overwritten":
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(luck.randbytes(min(path.stat().st_size, 1 << 16) or 600 if path.exists() else 600))
+    elif fault == "stale":
+        if earlier.exists():
+            copy_sparse(earlier, path)
+    elif path.stat().st_size:
+        os.truncate(path, min(path.stat().st_size, 1 << 20))
+        inject(fault, path, luck)
 
 
 def kind_of_file(path: Path, root: Path) -> FileKind | None:

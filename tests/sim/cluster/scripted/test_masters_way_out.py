@@ -7,7 +7,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import itertools
-import os
 import random
 import re
 import shlex
@@ -18,9 +17,9 @@ from pathlib import Path
 import pytest
 from support.commands import run_ours, succeeds
 from support.effort import some
-from support.files.way_out import copy_sparse, kind_of_file
+from support.files.way_out import copy_sparse, kind_of_file, strike
 from support.waiting import wait_until
-from support.wal.stored_faults import FAULTS, inject, overwrite
+from support.wal.stored_faults import FAULTS, overwrite
 
 from kudu_servers.local.tables import create_table
 from kudu_servers.master.group import CONSENSUS
@@ -143,18 +142,6 @@ def files_of(master, kind, fault):
     if not found and fault == "overwritten" and "*" not in kind.name and Place.ARCHIVE not in kind.place:
         return [Path(kind.path(master.folder / "wals" / CATALOG if Place.LOG in kind.place else master.folder))]
     return found
-
-
-def strike(path, fault, earlier):
-    luck = random.Random(f"{path.name[:12]} {fault}")
-    if fault == "overwritten":
-        path.write_bytes(luck.randbytes(min(path.stat().st_size, 1 << 16) or 600 if path.exists() else 600))
-    elif fault == "stale":
-        if earlier.exists():
-            copy_sparse(earlier, path)
-    elif path.stat().st_size:
-        os.truncate(path, min(path.stat().st_size, 1 << 20))
-        inject(fault, path, luck)
 
 
 def copy_of(master, target):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import os
 import random
 import re
 import shlex
@@ -19,11 +18,11 @@ from pathlib import Path
 
 import pytest
 from support.effort import some, tries
-from support.files.way_out import copy_sparse, kind_of_file, make_equal
+from support.files.way_out import kind_of_file, make_equal, strike
 from support.replicas.disk_machines import OnSqlite
 from support.replicas.operated_group import InMemory
 from support.waiting import wait_until
-from support.wal.stored_faults import FAULTS, inject
+from support.wal.stored_faults import FAULTS
 
 import consensus
 from consensus.replica.recovery import tablet_id_of
@@ -184,18 +183,10 @@ def path_of(member, kind):
     return Path(kind.path(member.directory / "wals" / tablet_id)) if is_small else None
 
 
-def strike(group, victim, kind, fault):
+def strike_member(group, victim, kind, fault):
     path = group.rng.choice([path for path, its in victim.files().items() if its is kind] or [path_of(victim, kind)])
     note(f"fault in {path}: {fault}")
-    if fault == "overwritten":
-        path.parent.mkdir(exist_ok=True)
-        path.write_bytes(group.rng.randbytes(min(path.stat().st_size, 1 << 16) or 600 if path.exists() else 600))
-    elif fault == "stale":
-        if (earlier := group.earlier / path.relative_to(victim.directory)).exists():
-            copy_sparse(earlier, path)
-    elif path.stat().st_size:
-        os.truncate(path, min(path.stat().st_size, 1 << 20))
-        inject(fault, path, group.rng)
+    strike(path, fault, group.earlier / path.relative_to(victim.directory), group.rng)
     victim.sync()
 
 
@@ -219,7 +210,7 @@ def test_each_fault_in_each_file_has_a_way_out(tmp_path, machine, options, part,
         group.write(2)
         victim.stop()
         intact.stop()
-        strike(group, victim, kind, fault)
+        strike_member(group, victim, kind, fault)
         victim.start()
         lagging.start()
         time.sleep(4)
@@ -319,7 +310,7 @@ def keep_unsafe_first_start(event):
 
 def forget_repair_during_the_refill(group, victim):
     victim.stop()
-    strike(group, victim, kinds.SEGMENT, "overwritten")
+    strike_member(group, victim, kinds.SEGMENT, "overwritten")
     others = [member for member in group.members if member is not victim]
     for member in others:
         member.process.set_paused(True)
