@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
-    from consensus.replica.tls import Tls
     from consensus.transport.memory import MemoryNetwork
     from consensus.tserver.server import TabletServer
+    from kudu_storage.rpc.certificate_files import Tls
 
 __all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull",
            "RaftReplica", "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable",
@@ -43,7 +43,7 @@ __all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwo
 
 _MODULES = ("raft", "tablet_copy", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
-         "DiskStateMachine": "consensus.replica.disk_machine", "Tls": "consensus.replica.tls",
+         "DiskStateMachine": "consensus.replica.disk_machine", "Tls": "kudu_storage.rpc.certificate_files",
          "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
          "Master": "consensus.master", "LocalCluster": "consensus.local",
          "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",

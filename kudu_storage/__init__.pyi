@@ -9,6 +9,7 @@ from kudu_storage.embedded.backup.directory import backup_directory
 from kudu_storage.embedded.repair.api import repair
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.replay.rebuild_api import rebuild
+from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.builder import schema_builder
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.protocols import AsyncTableProtocol, TableProtocol
@@ -17,4 +18,4 @@ from kudu_storage.wal.log import Log
 from kudu_storage.wal.retention import RetentionPolicy
 
 __all__ = ["AsyncTableProtocol", "AsyncTablet", "Log", "LogCache", "RetentionPolicy", "Schema", "TableProtocol",
-           "Tablet", "__version__", "backup_directory", "rebuild", "repair", "schema_builder", "schema_of"]
+           "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder", "schema_of"]

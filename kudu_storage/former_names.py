@@ -47,6 +47,7 @@ CURRENT_NAMES: Final = {
              "reads rounds waiters"),
     "consensus.member.tombstone": "kudu_servers.tablet_manager.tombstone",
     "consensus.replica.tombstone": "kudu_servers.tablet_manager.tombstone",
+    "consensus.replica.tls": "kudu_storage.rpc.certificate_files",
     "consensus.transport.vitals": "kudu_servers.base.vitals_wire",
     **_moved("kudu_storage.common", "kudu_storage.schema",
              "arrow_types cell_text column_view frames keys partial_row partition plain_values raw_cells row_codec "

@@ -15,9 +15,9 @@ from consensus.replica._calls import TIMEOUT_S
 from consensus.replica.arguments import check_group, payload_of
 from consensus.replica.changes import checked_members
 from consensus.replica.recovery import tablet_id_of
-from consensus.replica.tls import Tls, check_tls
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, ReplicaClosed
+from kudu_storage.rpc.certificate_files import Tls, check_tls
 
 
 def connect(peers: Mapping[str, str], *, group: str = "default", tls: Tls | None = None) -> ReplicaClient:

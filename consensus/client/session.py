@@ -19,7 +19,6 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
-from consensus.replica.tls import Tls
 from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import (
     REQUEST_HEADER,
@@ -53,6 +52,7 @@ from kudu_storage.errors import (
     RpcError,
     Timeout,
 )
+from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.connection import ClientConnection, Reply
 from kudu_storage.rpc.core.framing import Method
@@ -90,7 +90,7 @@ class Session:
     def __init__(self, peers: Mapping[str, str], group: str, tablet_id: str, tls: Tls | None = None) -> None:
         self._peers, self._group, self._methods = peers, group, methods_of(tablet_id)
         self._loop = asyncio.get_running_loop()
-        self._tls, self._options = tls, default_options() if tls is None else tls.connection_options
+        self._tls, self._options = tls, default_options() if tls is None else tls.calling(default_options())
         self._refreshing: asyncio.Future[None] | None = None
         self._addresses = list(peers.values())      # and those of the members that the list lacks
         self._asks_for_members_at = self._loop.time() + _MEMBERS_INTERVAL_S

@@ -1,11 +1,11 @@
-"""Says which callers may use the RPC services of a replica that has mutual TLS (replica/tls.M2). Opens nothing."""
+"""Says which callers may use the RPC services of a replica that has mutual TLS (certificate_files.M2)."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from consensus.replica.tls import MEMBER
+from kudu_storage.rpc.certificate_files import MEMBER
 from kudu_storage.rpc.services import CallRefused, Request, Requests, Service, ServiceRegistry
 
 

@@ -67,7 +67,6 @@ from consensus.replica.state_machine import MachineApplier, StateMachine, has_st
 from consensus.replica.state_record import StateRecord
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
-from consensus.replica.tls import Tls, check_tls
 from consensus.replica.trail import TrailFile
 from consensus.replica.versions import Versions
 from consensus.transport import Endpoint, KrpcTransport
@@ -76,6 +75,7 @@ from consensus.transport.configs import config_from
 from consensus.transport.extras import GROUP_ID_FIELD
 from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
+from consensus.transport.peers import default_options
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
@@ -98,6 +98,7 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.set_aside import COPIES_MAX, copies_set_aside, remove_surplus_copies, set_aside
 from kudu_storage.protos import pb
+from kudu_storage.rpc.certificate_files import Tls, check_tls
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.options import check_scrub
@@ -858,7 +859,7 @@ async def _keep_fresh(tls: Tls) -> None:
 def _krpc(me: str, peers: Mapping[str, str], tablet_id: str, replica: RaftReplica, tls: Tls | None) -> Network:
     """Create the Kudu RPC transport, which listens at the address of `me`."""
     secured: dict[str, Any] = {} if tls is None else {
-        "connection_options": tls.connection_options, "server_options": tls.server_options,
+        "connection_options": tls.calling(default_options()), "server_options": tls.server_options,
         "registry": MembersRegistry(methods_of(tablet_id).service)}
     transport: Any = CopyingTransport(Endpoint(me, peers[me], peers=peers, **secured), tablet_id, Admin(replica),
                                       replica.spool())

@@ -25,13 +25,15 @@ class Callers(enum.Flag):
 
 class Access:
     """The access control lists. `service_user` is the user of the cluster's servers, and the superuser if `superusers`
-    is empty. In `users`, "*" means everyone."""
+    is empty. With `is_service_superuser` it is one in any case. In `users`, "*" means everyone."""
 
-    def __init__(self, service_user: str, superusers: Sequence[str], users: Sequence[str]) -> None:
+    def __init__(self, service_user: str, superusers: Sequence[str], users: Sequence[str], *,
+                 is_service_superuser: bool = False) -> None:
         for flag, names in (("superuser_acl", superusers), ("user_acl", users)):
             if list(names) != ["*"] and not all(name[0].isalnum() or name[0] == "_" for name in names):
                 raise InvalidArgument(f"--{flag} takes a list of user names, or * alone, not {','.join(names)!r:.80}")
-        self._superusers = frozenset(superusers or [service_user])
+        self._superusers = frozenset([*superusers, service_user] if is_service_superuser or not superusers
+                                     else superusers)
         self._others = {Callers.USERS: users, Callers.SERVERS: [service_user],
                         Callers.SERVICE_USER_ONLY: [service_user]}
 

@@ -6,6 +6,8 @@ from typing import Any, Final
 
 from kudu_servers.base.flags import Flag, Flags
 from kudu_servers.security.options import LEVELS, SecurityOptions
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.rpc.certificate_files import Tls
 
 # Kudu's default. It is also what OpenSSL offers, and Python cannot change that.
 TLS_13_CIPHERS: Final = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
@@ -21,7 +23,7 @@ def _flag(name: str, text: str, **limits: Any) -> Flag:
 SECURITY_FLAGS: Final = (
     _flag("rpc_authentication",
           "Whether RPC connections must authenticate: disabled, optional or required. Only required rejects "
-          "unauthenticated clients; it needs --keytab_file.", choices=LEVELS),
+          "unauthenticated clients; it needs --keytab_file or --rpc_member_names.", choices=LEVELS),
     _flag("rpc_encryption",
           "Whether RPC connections use TLS: disabled, optional or required. With required, peers without TLS are "
           "rejected.", choices=LEVELS),
@@ -36,6 +38,9 @@ SECURITY_FLAGS: Final = (
           "masters' CA."),
     _flag("rpc_private_key_file", "PEM file with the private key of --rpc_certificate_file."),
     _flag("rpc_ca_certificate_file", "PEM file with the certificate of the CA that issued --rpc_certificate_file."),
+    _flag("rpc_member_names",
+          "Comma-separated names in the servers' certificates, which may have wildcards. Turns on mutual TLS: every "
+          "caller needs a certificate of --rpc_ca_certificate_file, and one with such a name is a superuser."),
     _flag("rpc_private_key_password_cmd",
           "Command that prints the password of --rpc_private_key_file. It is run without a shell.", sensitive=True),
     _flag("ipki_server_key_size",
@@ -64,6 +69,18 @@ def security_options(flags: Flags) -> SecurityOptions:
     """Raises InvalidArgument."""
     return SecurityOptions(**{each.name: flags[each.name] for each in fields(SecurityOptions)
                               if each.name in flags.known})
+
+
+def mutual_tls_flags(tls: Tls) -> dict[str, object]:
+    """Return the flags with which a server requires mutual TLS with these files. Raises InvalidArgument."""
+    given = tls.arguments
+    if any("," in name for name in given["members"]):
+        raise InvalidArgument(f"the name of a cluster's member must not contain a comma: {given['members']}",
+                              advice="a list of names, or the wildcard ? in place of the comma")
+    return {"rpc_authentication": "required", "rpc_certificate_file": given["certificate"],
+            "rpc_private_key_file": given["key"], "rpc_ca_certificate_file": given["ca"],
+            "rpc_member_names": ",".join(given["members"]),
+            "allow_world_readable_credentials": True}       # Tls accepts such a key, as Kubernetes mounts it.
 
 
 def unenforced_access_flags(flags: Flags) -> list[str]:

@@ -38,6 +38,7 @@ from kudu_servers.base.traces import Traces
 from kudu_servers.base.web import WebPort
 from kudu_servers.base.web_login import WebLogin
 from kudu_servers.security.keyring import Keyring
+from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.hybrid_clock import HybridClock
@@ -104,13 +105,17 @@ class ServerBase:
         self._opened = AsyncExitStack()
 
     def _access_lists(self) -> Access:
-        return Access(self.keyring.identity.user, self.flags.items_of("superuser_acl"), self.flags.items_of("user_acl"))
+        return Access(self.keyring.identity.user, self.flags.items_of("superuser_acl"), self.flags.items_of("user_acl"),
+                      is_service_superuser=self.keyring.is_mutual)
 
     async def _open_keyring(self) -> None:
         is_local = all(host == "localhost" or is_loopback(host) for host, _ in self._bind)
         keyring, options = self.keyring, self.keyring.options
-        if options.rpc_certificate_file:
-            paths = options.rpc_certificate_file, options.rpc_private_key_file, options.rpc_ca_certificate_file
+        paths = options.rpc_certificate_file, options.rpc_private_key_file, options.rpc_ca_certificate_file
+        if keyring.is_mutual:
+            await self.reloader.watch("rpc_certificate_file", paths, lambda: MemberCertificate(options),
+                                      keyring.use_member_certificate)
+        elif options.rpc_certificate_file:
             await self.reloader.watch("rpc_certificate_file", paths, keyring.load_certificate, keyring.use_certificate)
         if options.enable_jwt_token_auth and options.jwks_file_path:
             await self.reloader.watch("jwks_file_path", [options.jwks_file_path], keyring.load_jwks, keyring.use_jwks)

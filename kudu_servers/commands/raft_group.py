@@ -14,17 +14,12 @@ import click
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import provider_options, take_provider, warn_if_default
 from kudu_storage.cli.table import human_bytes, table_text
+from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
     from consensus.client.client import ReplicaClient
-    from consensus.replica.tls import Tls
 
-_TLS_OPTIONS: Final = {
-    "certificate": ("FILE", "Certificate of this client, for a group with mutual TLS."),
-    "key": ("FILE", "Private key of that certificate."),
-    "ca": ("FILE", "Certificates of the trusted CAs."),
-    "members": ("NAMES", "Comma-separated names in the members' certificates, which may have wildcards.")}
 _MEMBERS_HELP: Final = """
 
     MEMBERS lists one or more members of the group, as in a=db-1:9001,b=db-2:9001.
@@ -37,22 +32,6 @@ def _member_of(text: str) -> tuple[str, str]:
     if not name or not address:
         raise click.UsageError(f"a member must be given as NAME=HOST:PORT, not as {text!r}")
     return name, address
-
-
-def tls_options() -> list[click.Parameter]:
-    return [click.Option([f"--tls_{option}", f"--tls-{option}"], metavar=metavar, help=text)
-            for option, (metavar, text) in _TLS_OPTIONS.items()]
-
-
-def take_tls(arguments: dict[str, Any]) -> Tls | None:
-    """Remove those options from a command's arguments, and return their certificates."""
-    import consensus
-
-    files = {option: arguments.pop(f"tls_{option}") for option in _TLS_OPTIONS}
-    missing = [f"--tls_{option}" for option, value in files.items() if value is None]
-    if 0 < len(missing) < len(files):
-        raise click.UsageError(f"mutual TLS also needs {' and '.join(missing)}")
-    return None if missing else consensus.Tls(**{**files, "members": files["members"].split(",")})
 
 
 def _command(name: str, timeout_s: float) -> Callable[[Callable[..., None]], click.Command]:
@@ -73,9 +52,8 @@ def _command(name: str, timeout_s: float) -> Callable[[Callable[..., None]], cli
         command.params += [
             click.Option(["--group"], default="default", show_default=True, metavar="NAME", help="Name of the group."),
             click.Option(["--timeout"], type=FractionalSeconds(min=0, min_open=True), default=timeout_s,
-                         show_default=True, metavar="SECONDS", help="Time to wait for the group."),
-            *tls_options()]
-        return command
+                         show_default=True, metavar="SECONDS", help="Time to wait for the group.")]
+        return with_tls(command)
     return decorate
 
 

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kudu_servers.commands.raft_group import take_tls, tls_options
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import provider_options, take_provider
+from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
     from consensus.client.reports import Views
-    from consensus.replica.tls import Tls
     from kudu_servers.commands.raft_survivor import Survivor
+    from kudu_storage.rpc.certificate_files import Tls
 
 
 @click.command("recover", cls=FlagCommand)
@@ -52,7 +52,7 @@ def recover(directory: str, dry_run: bool, force: bool, group: str | None, timeo
                "Stop the other members and move their files away. Then start this one, and add them again.")
 
 
-recover.params += tls_options()
+with_tls(recover)
 
 
 def _description(survivor: Survivor) -> Iterator[str]:

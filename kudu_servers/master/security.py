@@ -217,7 +217,7 @@ class ClusterKeys:
         elif method == "GetTableSchema":
             response.authz_token.CopyFrom(signer.sign(self._expiry("authz"), authz={
                 "username": peer.user, "table_privilege": privilege_of(peer.user, response)}))
-        else:
+        elif not self._keyring.is_mutual:       # member_certificate.N2
             own = self._keyring.certificate
             response.ca_cert_der.extend([*authority.trusted, *(own.external_cas if own else ())])
             if peer.is_confidential and peer.identity.authentication not in _BEARER_CREDENTIALS:

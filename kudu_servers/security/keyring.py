@@ -4,6 +4,7 @@
 
 K1  A server whose flags demand security has its keys before it listens, or does not start.
 K2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
+K3  Under mutual TLS the certificate comes from use_member_certificate(). Keys serve only authorization tokens.
 Used from the loop's thread, except for the methods that block.
 """
 from __future__ import annotations
@@ -19,11 +20,13 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_servers.security.ca_wire import cluster_ca_of, put_cluster_ca
 from kudu_servers.security.expiries import CLUSTER_CA, Expiries
+from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
+from kudu_storage.rpc.certificate_files import MEMBER
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
 from kudu_storage.rpc.negotiation.certificates import issuers_of
 from kudu_storage.rpc.options import ConnectionOptions, this_user
@@ -35,6 +38,8 @@ if TYPE_CHECKING:
 
 NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
 INSTALL: Final = "pip install 'kudu-storage[security]'"
+_CERTIFICATE_ADVICE: Final = ("a valid certificate of the cluster's CA, with tls=kudu_storage.Tls(...) or the options "
+                              "--tls_certificate, --tls_key, --tls_ca and --tls_members")
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -43,15 +48,16 @@ class Keyring:
 
     Attributes:
         terms: The negotiation settings for the server's RPC options.
+        is_mutual: Only certificates of the operator's CA authenticate (K3).
         identity: The service user, from open() on.
         tokens: The token verifier, or None without keys.
-        certificate: The server's certificate, or None without keys or if encryption is disabled.
+        certificate: The server's certificate, or None without keys, without encryption or under mutual TLS.
         expiries: When the certificates in files, and that of the cluster's CA, expire.
         cluster_ca: The state of the cluster's CA when it signed the server's certificate.
     """
 
     def __init__(self, options: SecurityOptions) -> None:
-        self.options = options
+        self.options, self.is_mutual = options, bool(options.rpc_member_names)
         self.can_make_keys = importlib.util.find_spec("cryptography") is not None
         if options.demands and not self.can_make_keys:
             raise Unsupported(f"--{options.demands[0]} needs the package cryptography", advice=INSTALL)
@@ -60,10 +66,11 @@ class Keyring:
         self._speaks_tls = options.rpc_encryption != "disabled"
         self.terms = ServerTerms(
             require_authentication=options.rpc_authentication == "required",
-            require_encryption=options.rpc_encryption == "required",
-            encrypt_loopback=options.rpc_encrypt_loopback_connections,
+            require_encryption=options.rpc_encryption == "required" or self.is_mutual,
+            encrypt_loopback=options.rpc_encrypt_loopback_connections or self.is_mutual,
+            certificate_advice=_CERTIFICATE_ADVICE if self.is_mutual else None,
             make_tls=self.make_keys if self.can_make_keys and self._speaks_tls else None)
-        self.identity = Identity(this_user(), "plain")
+        self.identity = Identity(MEMBER, "certificate") if self.is_mutual else Identity(this_user(), "plain")
         self.tokens: TokenVerifier | None = None
         self.certificate: OwnCertificate | None = None
         self.expiries = Expiries()
@@ -82,7 +89,7 @@ class Keyring:
             self._log_in()
         if options.enable_jwt_token_auth and self.terms.check_jwt is None:
             self.use_jwks(self.load_jwks())
-        if not options.demands and (may_wait or not self._speaks_tls):
+        if not options.demands and (may_wait or self.is_mutual or not self._speaks_tls):
             return
         if self.can_make_keys:
             self.make_keys()
@@ -108,9 +115,10 @@ class Keyring:
                 return
             from kudu_servers.security.certificates import identity_in
             from kudu_servers.security.tokens import TokenVerifier
-            self.terms.check_certificate = identity_in
-            if self._speaks_tls and self.certificate is None:
-                self.use_certificate(self.load_certificate())
+            if not self.is_mutual:
+                self.terms.check_certificate = identity_in
+                if self._speaks_tls and self.certificate is None:
+                    self.use_certificate(self.load_certificate())
             self.tokens = TokenVerifier()
 
     def load_certificate(self) -> OwnCertificate:
@@ -120,15 +128,24 @@ class Keyring:
 
     def use_certificate(self, certificate: OwnCertificate) -> None:
         """Present a certificate on new connections."""
-        if chain := certificate.external_chain:
-            issuers = issuers_of(chain, certificate.external_cas)
-            self.expiries.add("rpc_certificate_file", chain, is_required=True)
-            if issuers:
-                self.expiries.add("rpc_ca_certificate_file", issuers, is_required=True)
-            else:
-                self.expiries.remove("rpc_ca_certificate_file")
+        if certificate.external_chain:
+            self._note_expiries(certificate.external_chain, certificate.external_cas)
         self.terms.tls, self.certificate = certificate.tls, certificate
         self.terms.refresh_tls = self.drop_expired_certificate      # The next heartbeat would be too late for a client.
+
+    def use_member_certificate(self, certificate: MemberCertificate) -> None:
+        """Present a certificate on new connections in both directions, and demand one of the peer (K3)."""
+        loaded = certificate.tls.loaded
+        self._note_expiries(loaded.chain, loaded.trusted)
+        self.terms.tls, self.terms.check_certificate = loaded.server_tls, certificate.identity_of
+        self._credentials.set_mutual(loaded.calling, certificate.tls.check_server)
+
+    def _note_expiries(self, chain: Sequence[bytes], cas: Sequence[bytes]) -> None:
+        self.expiries.add("rpc_certificate_file", chain, is_required=True)
+        if issuers := issuers_of(chain, cas):
+            self.expiries.add("rpc_ca_certificate_file", issuers, is_required=True)
+        else:
+            self.expiries.remove("rpc_ca_certificate_file")
 
     def load_jwks(self) -> JwtVerifier:
         """Read the keys that verify JWTs. Blocks. Raises InvalidArgument."""
@@ -192,7 +209,7 @@ class Keyring:
         """Add TokenSigningPublicKeyPBs. Raises BadFormat."""
         if self.tokens is not None:
             self.tokens.add(published)
-            if self.tokens.latest >= 0:
+            if self.tokens.latest >= 0 and not self.is_mutual:      # member_certificate.N2
                 self.terms.check_token = self.tokens.user_of
 
     def fill_heartbeat(self, request: pb.TSHeartbeatRequestPB) -> None:

@@ -1,6 +1,7 @@
 """How a server is secured. Fields are named as Kudu's flags. Pure."""
 from __future__ import annotations
 
+import ssl
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -23,6 +24,7 @@ class SecurityOptions:
     rpc_certificate_file: str = ""
     rpc_private_key_file: str = ""
     rpc_ca_certificate_file: str = ""
+    rpc_member_names: str = ""
     rpc_private_key_password_cmd: str = field(default="", repr=False)
     ipki_server_key_size: int = 0
     keytab_file: str = ""
@@ -42,10 +44,12 @@ class SecurityOptions:
         if any(files) and not all(files):
             raise InvalidArgument("--rpc_certificate_file, --rpc_private_key_file and --rpc_ca_certificate_file must "
                                   "be set together")
-        if self.rpc_authentication == "required" and not self.keytab_file:
+        if self.rpc_member_names:
+            self._check_mutual_tls()
+        elif self.rpc_authentication == "required" and not self.keytab_file:
             raise InvalidArgument("--rpc_authentication=required needs Kerberos, with which servers first authenticate "
-                                  "to a master",
-                                  advice="--keytab_file=FILE --principal=kudu/_HOST")
+                                  "to a master, or mutual TLS",
+                                  advice="--keytab_file=FILE --principal=kudu/_HOST, or --rpc_member_names=NAMES")
         if self.rpc_authentication == "disabled" and (self.keytab_file or self.enable_jwt_token_auth):
             raise InvalidArgument("--rpc_authentication=disabled cannot be combined with --keytab_file or "
                                   "--enable_jwt_token_auth")
@@ -59,6 +63,18 @@ class SecurityOptions:
             raise InvalidArgument("--rpc_tls_min_protocol and --rpc_tls_excluded_protocols leave neither TLSv1.2 nor "
                                   "TLSv1.3")
 
+    def _check_mutual_tls(self) -> None:
+        if not self.rpc_certificate_file or self.rpc_authentication != "required":
+            raise InvalidArgument("--rpc_member_names needs --rpc_authentication=required, --rpc_certificate_file, "
+                                  "--rpc_private_key_file and --rpc_ca_certificate_file")
+        for name in ("keytab_file", "enable_jwt_token_auth", "rpc_private_key_password_cmd"):
+            if getattr(self, name):
+                raise InvalidArgument(f"--rpc_member_names cannot be combined with --{name}")
+
+    @property
+    def member_names(self) -> list[str]:
+        return [name.strip() for name in self.rpc_member_names.split(",")]
+
     @property
     def _tls_demands(self) -> list[str]:
         names = ("keytab_file", "rpc_certificate_file", "rpc_encrypt_loopback_connections", "enable_jwt_token_auth")
@@ -67,7 +83,8 @@ class SecurityOptions:
     @property
     def demands(self) -> list[str]:
         """The flags that a server without keys could not honour."""
-        return [*(["rpc_encryption=required"] if self.rpc_encryption == "required" else []), *self._tls_demands,
+        for_tls = [*(["rpc_encryption=required"] if self.rpc_encryption == "required" else []), *self._tls_demands]
+        return [*([] if self.rpc_member_names else for_tls),
                 *(["tserver_enforce_access_control"] if self.tserver_enforce_access_control else [])]
 
     @property
@@ -78,3 +95,9 @@ class SecurityOptions:
         if not {least, *excluded} <= set(_TLS_VERSIONS):
             raise InvalidArgument("--rpc_tls_min_protocol and --rpc_tls_excluded_protocols take TLSv1 to TLSv1.3")
         return [f"TLSv1_{name[-1]}" for name in _TLS_VERSIONS[2:] if name >= least and name not in excluded]
+
+    def restrict(self, context: ssl.SSLContext) -> None:
+        """Apply the flags for TLS versions and ciphers. Raises ssl.SSLError."""
+        versions = self.tls_versions
+        context.minimum_version, context.maximum_version = ssl.TLSVersion[versions[0]], ssl.TLSVersion[versions[-1]]
+        context.set_ciphers(self.rpc_tls_ciphers)

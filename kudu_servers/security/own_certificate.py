@@ -116,9 +116,7 @@ class OwnCertificate:
         context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
         if is_server:
             context.num_tickets = 0
-        versions = self._options.tls_versions
-        context.minimum_version, context.maximum_version = ssl.TLSVersion[versions[0]], ssl.TLSVersion[versions[-1]]
-        context.set_ciphers(self._options.rpc_tls_ciphers)
+        self._options.restrict(context)
         for certificate in trusted or ():
             context.load_verify_locations(cadata=certificate)
         with _in_memory(b"".join(each.public_bytes(keys.PEM) for each in chain)) as chain_path, \

@@ -81,7 +81,7 @@ class Client(BaseClient):
             rpc_timeout: The timeout for one RPC to a master, in seconds.
             write_timeout: The timeout for a single-row write, in seconds.
             **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates`,
-                `sasl_protocol_name` and `strict_values`, as for the synchronous client.
+                `sasl_protocol_name`, `strict_values` and `tls`, as for the synchronous client.
         """
         admin_timeout, rpc_timeout, write_timeout = (
             cast(float, duration_seconds(given) or given) for given in (admin_timeout, rpc_timeout, write_timeout))

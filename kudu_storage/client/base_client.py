@@ -26,6 +26,7 @@ from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.rpc.certificate_files import Tls
 
 
 @unlisted("settings")
@@ -35,18 +36,19 @@ class BaseClient:
     def __init__(self, worker_class: type[Client], masters: str | Iterable[str], admin_timeout_s: float,
                  rpc_timeout_s: float, *, sasl_protocol_name: str | None = None, require_authentication: bool = False,
                  encryption_policy: int = 0, jwt: str | None = None,
-                 trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool = False) -> None:
+                 trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool = False,
+                 tls: Tls | None = None) -> None:
         self._addresses = parse_addresses(masters)
         self._admin_timeout_s, self._rpc_timeout_s = admin_timeout_s, rpc_timeout_s
         given = trusted_certificates or ()
         trusted_certificates = (given,) if isinstance(given, str | bytes) else tuple(given)
         self._options = connection_options(
             require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
-            trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name)
+            trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name, tls=tls)
         self.settings = ClientSettings(
             worker_class, tuple(self.master_addrs), admin_timeout_s * 1000, rpc_timeout_s * 1000, sasl_protocol_name,
             bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt),
-            strict_values=bool(strict_values))
+            strict_values=bool(strict_values), tls=tls)
 
     @property
     def cluster(self) -> Cluster:

@@ -48,6 +48,7 @@ from kudu_storage.process.forks import PerProcess, process_lock
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
+from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.schema import Schema
@@ -85,18 +86,20 @@ class Client(BaseClient):
         negotiation_timeout_ms: The timeout for opening and negotiating a connection. The default is 10 seconds.
         strict_values: Let rows take only the values that an embedded tablet takes. By default, what kudu-python
             truncates or rounds is stored in that way with a warning, except in a key.
+        tls: The certificate with which to authenticate to a cluster that has mutual TLS.
     """
 
     def __init__(self, addr_or_addrs: str | Iterable[str], admin_timeout_ms: int | float | None = None,
                  rpc_timeout_ms: int | float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
                  jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None, *,
-                 negotiation_timeout_ms: float | None = None, strict_values: bool = False) -> None:
+                 negotiation_timeout_ms: float | None = None, strict_values: bool = False,
+                 tls: Tls | None = None) -> None:
         super().__init__(
             Client, addr_or_addrs, (admin_timeout_ms or 30_000) / 1000, (rpc_timeout_ms or 10_000) / 1000,
             sasl_protocol_name=sasl_protocol_name, require_authentication=require_authentication,
             encryption_policy=encryption_policy, jwt=jwt, trusted_certificates=trusted_certificates,
-            strict_values=strict_values)
+            strict_values=strict_values, tls=tls)
         if negotiation_timeout_ms is not None:
             self._options = replace(self._options, connect_s=negotiation_timeout_ms / 1000)
         self._sessions: WeakMembers[Session] = WeakMembers()

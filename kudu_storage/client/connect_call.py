@@ -6,13 +6,14 @@ from typing import Any
 
 from kudu_storage.client.client import ENCRYPTION_OPTIONAL, Client
 from kudu_storage.client.cluster.addresses import MASTER_PORT
+from kudu_storage.rpc.certificate_files import Tls
 
 
 def connect(host: str | Sequence[str], port: int | Sequence[int] = MASTER_PORT, admin_timeout_ms: int | None = None,
             rpc_timeout_ms: int | None = None, require_authentication: bool = False,
             encryption_policy: int = ENCRYPTION_OPTIONAL, jwt: str | None = None,
             trusted_certificates: Iterable[str | bytes] | None = None, *,
-            sasl_protocol_name: str | None = None, strict_values: bool = False) -> Client:
+            sasl_protocol_name: str | None = None, strict_values: bool = False, tls: Tls | None = None) -> Client:
     """Connect to a Kudu cluster and return a synchronous Client.
 
     `host` is a master's host or a list of them; a host may include its own port, as `host:port`. `port` is one port for
@@ -25,7 +26,7 @@ def connect(host: str | Sequence[str], port: int | Sequence[int] = MASTER_PORT, 
     return Client(_addresses(host, port), admin_timeout_ms, rpc_timeout_ms,
                   require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
                   trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name,
-                  strict_values=strict_values)
+                  strict_values=strict_values, tls=tls)
 
 
 def scan_polars(masters: str | Sequence[str], table_name: str) -> Any:

@@ -9,6 +9,7 @@ from kudu_storage.client.cluster import statuses
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
+    from kudu_storage.rpc.certificate_files import Tls
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,10 +26,13 @@ class ClientSettings:
     trusted_certificates: tuple[str | bytes, ...]
     has_jwt: bool
     strict_values: bool = False
+    tls: Tls | None = None
 
-    def __getattr__(self, name: str) -> bool:
+    def __getattr__(self, name: str) -> bool | None:
         if name == "strict_values":     # The pickles of releases before 0.6 lack it.
             return False
+        if name == "tls":               # Those of releases before 0.7 lack it.
+            return None
         raise AttributeError(name)
 
     def shared_client(self) -> Client:
@@ -42,7 +46,7 @@ class ClientSettings:
             client = _clients[self] = self.client_class(
                 self.masters, self.admin_timeout_ms, self.rpc_timeout_ms, self.sasl_protocol_name,
                 self.require_authentication, self.encryption_policy, trusted_certificates=self.trusted_certificates,
-                strict_values=self.strict_values)
+                strict_values=self.strict_values, tls=self.tls)
         return client
 
 

@@ -152,7 +152,18 @@ class ClientConnection(Calling):
         self._open_task = start_task(self._connect(dialer or Dialer(self._loop, host, port)), self._loop,
                                      name=f"connect to {self.peer_text}")
 
+    async def _refresh_credentials(self, refresh: Callable[[], None]) -> None:
+        refreshed = asyncio.Event()
+        try:
+            in_daemon_thread(self._loop, refresh, refreshed.set)
+        except RuntimeError:        # the interpreter is exiting and starts no more threads
+            refresh()
+        else:
+            await refreshed.wait()
+
     async def _connect(self, dialer: Dialer) -> None:
+        if self.options.refresh_credentials is not None:
+            await self._refresh_credentials(self.options.refresh_credentials)
         try:
             sock, self.dialed_address = await dialer.connect()
         except UnicodeError:

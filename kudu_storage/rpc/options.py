@@ -5,6 +5,7 @@ import contextlib
 import getpass
 import os
 import pwd
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -60,6 +61,8 @@ class ConnectionOptions:
             means never.
         recovery_s: The longest time for which RPCs stay in flight on a silent connection after it was replaced. TCP
             retransmits at least every 120 s; a caller that can retry all its RPCs need not wait for that.
+        refresh_credentials: Called in another thread before each connection is opened. It may block, and must not
+            raise.
     """
 
     user: str = field(default_factory=this_user)
@@ -77,6 +80,7 @@ class ConnectionOptions:
     offer_tls: bool = True
     silence_s: float = 3.0
     recovery_s: float = 120.0
+    refresh_credentials: Callable[[], None] | None = None
 
     def __post_init__(self) -> None:
         try:

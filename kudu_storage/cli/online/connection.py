@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
+from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Milliseconds
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.client.cluster.deadlines import Deadline
     from kudu_storage.client.shared_loop import SharedLoop
+    from kudu_storage.rpc.certificate_files import Tls
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 _Result = TypeVar("_Result")
@@ -56,6 +58,7 @@ class Connection:
     encryption_policy: int = 0
     jwt: str | None = None
     trusted_certificates: tuple[bytes, ...] = ()
+    tls: Tls | None = None
 
     @contextmanager
     def open(self, masters: tuple[Address, ...], beside: Connected | None = None) -> Iterator[Connected]:
@@ -78,7 +81,7 @@ class Connection:
 
         options = connection_options(
             require_authentication=self.require_authentication, encryption_policy=self.encryption_policy, jwt=self.jwt,
-            trusted_certificates=self.trusted_certificates, sasl_protocol_name=self.sasl_protocol_name)
+            trusted_certificates=self.trusted_certificates, sasl_protocol_name=self.sasl_protocol_name, tls=self.tls)
         return Cluster(masters, replace(options, connect_s=self.negotiation_s), rpc_timeout_s=self.timeout_s)
 
     def run(self, masters: tuple[Address, ...], work: Callable[[Cluster], Coroutine[Any, Any, _Result]]) -> _Result:
@@ -96,7 +99,7 @@ class Connection:
         timeout_ms = round(self.timeout_s * 1000)
         return Client([str(master) for master in masters], timeout_ms, timeout_ms, self.sasl_protocol_name,
                       self.require_authentication, self.encryption_policy, self.jwt, self.trusted_certificates,
-                      negotiation_timeout_ms=self.negotiation_s * 1000)
+                      negotiation_timeout_ms=self.negotiation_s * 1000, tls=self.tls)
 
     def deadline(self) -> Deadline:
         """Return the deadline for one operation on an open cluster."""
@@ -115,13 +118,15 @@ def with_connection(command: _Command) -> Callable[..., Any]:
             raise click.UsageError(f"--timeout_ms={timeout_ms} is less than "
                                    f"--negotiation_timeout_ms={negotiation_timeout_ms}, but it includes the time for "
                                    "negotiation")
+        tls = take_tls(others)
         return command(connection=Connection(
             timeout_ms / 1000, negotiation_timeout_ms / 1000, sasl_protocol_name, require_authentication,
             _ENCRYPTION.index(encryption_policy), None if jwt_file is None else _token_in(jwt_file),
-            tuple(_contents("--trusted_certificate_file", path) for path in trusted_certificate_file)), **others)
+            tuple(_contents("--trusted_certificate_file", path) for path in trusted_certificate_file), tls), **others)
 
     file = click.Path(exists=True, dir_okay=False, path_type=Path)
     for decorate in (
+        with_tls,
         click.option("--trusted_certificate_file", type=file, multiple=True, metavar="FILE",
                      help="PEM file of CA certificates to trust, in addition to the one that the masters provide."),
         click.option("--jwt_file", type=file, metavar="FILE",

@@ -11,6 +11,7 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.output import ByteExactOutput
+from kudu_storage.cli.tls_options import TLS_OPTIONS
 
 if TYPE_CHECKING:
     from kudu_storage.admin.advice import Command, Step
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 # The options without which a printed command could not connect to a secured cluster.
 _SECURITY_OPTIONS: Final = ("sasl_protocol_name", "require_authentication", "encryption_policy", "jwt_file",
-                            "trusted_certificate_file")
+                            "trusted_certificate_file", *TLS_OPTIONS)
 _WIDTH: Final = 120
 
 

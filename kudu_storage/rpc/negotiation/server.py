@@ -189,7 +189,8 @@ class ServerNegotiation:
         try:
             response = tls.shake_hands(message.tls_handshake)
         except ssl.SSLCertVerificationError as error:
-            raise AuthenticationRefused(f"the client's certificate is not trusted: {error.verify_message}") from None
+            raise AuthenticationRefused(f"the client's certificate is not trusted: {error.verify_message}",
+                                        advice=self._terms.certificate_advice) from None
         except ssl.SSLError as error:
             raise NegotiationFailed(f"the TLS handshake failed: {error.reason or error}") from None
         reply = negotiate_pb(step=TLS_HANDSHAKE, tls_handshake=response) if response else None

@@ -92,6 +92,7 @@ class ServerTerms:
         check_token: Returns the user of a SignedTokenPB.
         check_jwt: Returns the user of a JWT, and may block.
         logs_traces: Log the steps and the outcome of every negotiation.
+        certificate_advice: What a client should do if its certificate is missing or not trusted.
     """
 
     require_authentication: bool = False
@@ -106,6 +107,7 @@ class ServerTerms:
     logs_traces: bool = False
     faults: NegotiationFaults = field(default_factory=NegotiationFaults)
     refresh_tls: Callable[[], None] | None = None
+    certificate_advice: str | None = None
 
     @property
     def mechanisms(self) -> list[str]:
@@ -123,7 +125,8 @@ class ServerTerms:
             if kind in (offered or ("sasl",)):      # the oldest clients name none
                 return kind
         if known == ["certificate"]:
-            raise AuthenticationRefused("this server requires mutual TLS, and the client has no certificate")
+            raise AuthenticationRefused("this server requires mutual TLS, and the client has no certificate",
+                                        advice=self.certificate_advice)
         if set(offered) == {"certificate"}:
             raise AuthenticationRefused("the client requires mutual TLS, and this server has no certificate for that")
         raise AuthenticationRefused("client and server have no authentication type in common; this server accepts "

@@ -114,7 +114,12 @@ class TlsSession:
 
 def try_handshake(context: ssl.SSLContext, trusted: tuple[bytes, ...] | None) -> None:
     """Check the chain, dates, key and ciphers as a client would, with an in-memory handshake. Raises ssl.SSLError."""
-    client, server = TlsSession(client_context(trusted)), TlsSession(context, server_side=True)
+    try_handshake_between(client_context(trusted), context)
+
+
+def try_handshake_between(calling: ssl.SSLContext, serving: ssl.SSLContext) -> None:
+    """Complete an in-memory handshake. Raises ssl.SSLError."""
+    client, server = TlsSession(calling), TlsSession(serving, server_side=True)
     said = client.shake_hands()
     while said:
         said = client.shake_hands(server.shake_hands(said))

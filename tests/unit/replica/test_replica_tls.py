@@ -17,7 +17,7 @@ from consensus import MemoryNetwork, RaftReplica, Timeout, Tls
 from consensus.replica import replica as replica_module
 from consensus.transport.addresses import split_address
 from kudu_storage.errors import AuthenticationRefused, InvalidArgument, RemoteError, ServerNotTrusted, WrongType
-from kudu_storage.rpc import Channel, Method
+from kudu_storage.rpc import Channel, ConnectionOptions, Method
 from kudu_storage.rpc.negotiation.certificates import names_of
 
 pytestmark = pytest.mark.simulated
@@ -47,7 +47,7 @@ class Secured(Group):
 @in_loop
 async def test_members_and_clients_talk_over_mutual_tls(tmp_path, version):
     tls = tls_of(tmp_path, "app")
-    tls.connection_options.credentials.held.certified.maximum_version = version
+    tls.loaded.calling.maximum_version = version
     async with Secured(tmp_path) as group, consensus.connect(group.peers, tls=tls) as client:
         assert await client.apropose(b"x") == 1
         await group.level()
@@ -93,7 +93,7 @@ async def test_a_client_can_call_only_the_clients_service(tmp_path):
         methods = [Method(name, method) for name in services if "ReplicaService" not in name
                    for method in services[name].methods]
         assert len(methods) > 12
-        channel = Channel(*split_address(group.peers["a"]), tls_of(tmp_path, "app").connection_options)
+        channel = Channel(*split_address(group.peers["a"]), tls_of(tmp_path, "app").calling(ConnectionOptions()))
         for method in methods:
             with pytest.raises(RemoteError, match=r"only members may send this RPC.* client \['app'\]"):
                 await channel.call(method, b"")

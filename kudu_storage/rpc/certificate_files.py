@@ -2,8 +2,8 @@
 
 M1  Every connection is encrypted, also on the loopback, and both sides show a certificate of the CA.
 M2  A certificate belongs to a member only if one of its names matches `members`. A caller accepts only such a server,
-    and only such a caller may use more than the clients' service (access.py). The rule does not depend on the Raft
-    config, because a follower that lags must accept a leader which it does not know yet.
+    and only such a caller may use the services of servers. The rule does not depend on the Raft config,
+    because a follower that lags must accept a leader which it does not know yet.
 M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use. So does a member's
     certificate that its CA file does not verify, if the earlier one is verified and has not expired.
 """
@@ -19,31 +19,47 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
-from typing import Final
+from functools import partial
+from typing import Any, Final, NamedTuple
 
-from consensus.transport.peers import default_options
 from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
+from kudu_storage.former_names import logger_name
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
-from kudu_storage.rpc.negotiation.tls import TlsSession
-from kudu_storage.rpc.options import ServerOptions
+from kudu_storage.rpc.negotiation.tls import try_handshake_between
+from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
 
 MEMBER: Final = "member"
-_log = logging.getLogger(__name__)
+_log = logging.getLogger(logger_name(__name__))
 
 
-@unlisted("connection_options", "server_options")
+class Loaded(NamedTuple):
+    """One version of the files: the certificates in DER, and the contexts for incoming and outgoing connections."""
+
+    chain: tuple[bytes, ...]
+    trusted: tuple[bytes, ...]
+    serving: ssl.SSLContext
+    calling: ssl.SSLContext
+
+    @property
+    def server_tls(self) -> ServerTls:
+        return ServerTls(self.chain[0], self.serving, is_signed=True, mutual_context=self.serving)
+
+
+@unlisted("arguments", "calling", "check_server", "is_member", "loaded", "server_options")
 class Tls:
-    """The certificates for mutual TLS, for `RaftReplica(tls=)` and `consensus.connect(tls=)`.
+    """The certificates for mutual TLS, for the `tls=` of a `RaftReplica`, a cluster's client and `consensus.connect()`.
 
     To renew a certificate, replace its files. New connections use them without a restart: a member reads them every
-    five seconds, and a client when it is refused. Files that cannot be used are logged, and the earlier ones stay in
-    use. That includes a member's certificate that its own `ca` file does not verify. A member warns before its
-    certificate or that of its CA expires.
+    five seconds, a cluster's client before it connects, and a group's client when it is refused. Files that cannot be
+    used are logged, and the earlier ones stay in use. That includes a member's certificate that its own `ca` file does
+    not verify. A member warns before its certificate or that of its CA expires.
+
+    Its pickle has the paths and the members' names, and never the key.
     """
 
     def __init__(self, *, certificate: str | os.PathLike[str], key: str | os.PathLike[str],
@@ -71,17 +87,26 @@ class Tls:
         self._credentials = Credentials()
         self._terms = ServerTerms(require_authentication=True, require_encryption=True, encrypt_loopback=True,
                                   check_certificate=self._identity_of)
-        self.connection_options = replace(default_options(), credentials=self._credentials,
-                                          require_authentication=True, encryption_policy=EncryptionPolicy.REQUIRED)
         self.server_options = ServerOptions(terms=self._terms)
         self._lock = PerProcess(threading.Lock)
         self._is_members = self._is_verified = False
         self._warning = ""      # that was logged last
         self._use(self._read())
 
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """The arguments of an equal object, which can be written as JSON."""
+        certificate, key, ca = self._paths
+        return {"certificate": certificate, "key": key, "ca": ca, "members": list(self._members)}
+
+    def calling(self, options: ConnectionOptions) -> ConnectionOptions:
+        """Adapt `options` for connections that present this certificate, and accept only members."""
+        return replace(options, credentials=self._credentials, require_authentication=True,
+                       encryption_policy=EncryptionPolicy.REQUIRED)
+
     def check_member(self) -> None:
         """Raise InvalidArgument unless the certificate is a member's. Its renewals must then be too."""
-        self._require_member(self._certificate)
+        self._require_member(self.loaded.chain[0])
         self._is_members = True
 
     def refresh(self) -> None:
@@ -119,28 +144,27 @@ class Tls:
         chain, trusted = _certificates_in(contents[0], self._paths[0]), _certificates_in(contents[2], self._paths[2])
         expires_at = min(validity_of(certificate).expires_at for certificate in chain)
         if expires_at <= time.time():
-            raise InvalidArgument(f"the certificate has expired at {_date(expires_at)}", path=self._paths[0])
+            raise InvalidArgument(f"the certificate has expired at {_date(expires_at)}", path=self._paths[0],
+                                  advice="replace this file with a renewed certificate")
         if self._is_members:
             self._require_member(chain[0])
         serving = self._context(ssl.PROTOCOL_TLS_SERVER, trusted)
         calling = self._context(ssl.PROTOCOL_TLS_CLIENT, trusted)
         serving.num_tickets = 0
-        self._verify(TlsSession(calling), TlsSession(serving, server_side=True))
-        self._terms.tls = ServerTls(chain[0], serving, is_signed=True, mutual_context=serving)
-        self._credentials.set_mutual(calling, self._check_server)
-        self._contents, self._certificate = contents, chain[0]
+        self._verify(calling, serving)
+        self.loaded = Loaded(chain, trusted, serving, calling)
+        self._terms.tls, self._contents = self.loaded.server_tls, contents
+        self._credentials.set_mutual(calling, self.check_server)
         first = min(map(validity_of, [*chain, *issuers_of(chain, trusted)]), key=lambda one: one.expires_at)
         self._expiring = (f"the certificate {self._paths[0]}" if first.expires_at == expires_at
                           else f"the certificate of a CA in {self._paths[2]}")
         self._expires_at: int = first.expires_at
         self._warn_at = first.expires_at - min(WARNING_S, (first.expires_at - first.starts_at) / 4)
 
-    def _verify(self, client: TlsSession, server: TlsSession) -> None:
+    def _verify(self, calling: ssl.SSLContext, serving: ssl.SSLContext) -> None:
         """Check both uses of the certificate, as a peer with this CA file would (M3). A client may have its own CA."""
         try:
-            said = client.shake_hands()
-            while said:
-                said = client.shake_hands(server.shake_hands(said))
+            try_handshake_between(calling, serving)
         except ssl.SSLError as error:
             if self._is_members and self._is_verified and time.time() < self._expires_at:
                 raise InvalidArgument(f"no peer with the CAs in {self._paths[2]} would accept this certificate: "
@@ -166,26 +190,36 @@ class Tls:
         return context
 
     # -- members and clients (M2) --------------------------------------------------------------------------------------
-    def _is_member(self, certificate: bytes) -> bool:
+    def is_member(self, certificate: bytes) -> bool:
         return any(fnmatchcase(name, pattern) for name in names_of(certificate) for pattern in self._members)
 
     def _why_no_member(self, certificate: bytes) -> str:
         return f"its names {list(names_of(certificate))!r:.300} do not match the members {list(self._members)}"
 
     def _require_member(self, certificate: bytes) -> None:
-        if not self._is_member(certificate):
+        if not self.is_member(certificate):
             raise InvalidArgument(f"this is not a member's certificate: {self._why_no_member(certificate)}",
                                   path=self._paths[0])
 
-    def _check_server(self, certificate: bytes, peer_text: str) -> None:
-        if not self._is_member(certificate):
-            raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}")
+    def check_server(self, certificate: bytes, peer_text: str) -> None:
+        if not self.is_member(certificate):
+            raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}",
+                                   advice="its name among the members, as in Tls(members=) or --tls_members")
 
     def _identity_of(self, certificate: bytes) -> Identity:
         """The principal lists the certificate's names, as JSON."""
         names = list(names_of(certificate))
-        return Identity(MEMBER if self._is_member(certificate) else f"client {names!r:.200}", "certificate",
+        return Identity(MEMBER if self.is_member(certificate) else f"client {names!r:.200}", "certificate",
                         json.dumps(names))
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Tls) and self.arguments == other.arguments
+
+    def __hash__(self) -> int:
+        return hash((self._paths, self._members))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return partial(type(self), **self.arguments), ()
 
     def __repr__(self) -> str:
         return f"<Tls with the certificate {self._paths[0]}>"
@@ -193,7 +227,7 @@ class Tls:
 
 def check_tls(tls: object) -> None:
     if tls is not None and not isinstance(tls, Tls):
-        raise WrongType(f"tls must be a consensus.Tls, not {type(tls).__name__}")
+        raise WrongType(f"tls must be a kudu_storage.Tls, not {type(tls).__name__}")
 
 
 def _certificates_in(pem: bytes, path: str) -> tuple[bytes, ...]:
