@@ -12,6 +12,7 @@ from kudu_storage.cli.keys import with_keys
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.roots import find_roots, with_root_flags
+from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Bytes
 
 if TYPE_CHECKING:
@@ -33,8 +34,9 @@ _MIB: Final = 1 << 20
               show_default=True, metavar="NUMBER",
               help="Factor by which the download may exceed its maximum rate for 100 ms, after it has stayed below it.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
+@with_tls
 def copy_from_remote(tablets: str, source: str, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
-                     tombstone: bool, bytes_per_s: int, burst_factor: float, quiet: bool) -> None:
+                     tombstone: bool, bytes_per_s: int, burst_factor: float, quiet: bool, **others: Any) -> None:
     """Copy tablets from a running server into the directories of a stopped one.
 
     The replica keeps the source's Raft configuration: use `cmeta rewrite_raft_config` to change it.
@@ -47,12 +49,13 @@ def copy_from_remote(tablets: str, source: str, fs_wal_dir: str, fs_data_dirs: s
     wanted = [tablet for tablet in tablets.split(",") if tablet]
     if not wanted:
         raise click.UsageError("at least one tablet id is required")
+    tls = take_tls(others)
     roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     host, port = split_host_port(source)
     address = join_address(host, port or _PORT)
     options = CopyOptions(keep=not tombstone, throttler=Throttler(bytes_per_s, burst_factor))
     for tablet in wanted:
-        _run(tablet, quiet, partial(copy_tablet, tablet, address, roots, options=options))
+        _run(tablet, quiet, partial(copy_tablet, tablet, address, roots, options=options, tls=tls))
 
 
 def _with_prefixed_roots(command: Callable[..., Any]) -> Callable[..., Any]:

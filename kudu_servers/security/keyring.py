@@ -38,8 +38,9 @@ if TYPE_CHECKING:
 
 NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
 INSTALL: Final = "pip install 'kudu-storage[security]'"
-_CERTIFICATE_ADVICE: Final = ("a valid certificate of the cluster's CA, with tls=kudu_storage.Tls(...) or the options "
-                              "--tls_certificate, --tls_key, --tls_ca and --tls_members")
+_CERTIFICATE_ADVICE: Final = ("a valid certificate of the cluster's CA, with tls=kudu_storage.Tls(...) or a command's "
+                              "--tls_certificate, --tls_key, --tls_ca and --tls_members; a server needs "
+                              "--rpc_member_names")
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -138,7 +139,7 @@ class Keyring:
         loaded = certificate.tls.loaded
         self._note_expiries(loaded.chain, loaded.trusted)
         self.terms.tls, self.terms.check_certificate = loaded.server_tls, certificate.identity_of
-        self._credentials.set_mutual(loaded.calling, certificate.tls.check_server)
+        self._credentials.set_mutual(loaded.calling, certificate.tls.check_server, self.options.rpc_ca_certificate_file)
 
     def _note_expiries(self, chain: Sequence[bytes], cas: Sequence[bytes]) -> None:
         self.expiries.add("rpc_certificate_file", chain, is_required=True)

@@ -38,6 +38,8 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE
 from kudu_storage.local_replica.copy.copied_files import CopiedFiles
 from kudu_storage.protos import pb
+from kudu_storage.rpc.certificate_files import Tls, check_tls
+from kudu_storage.rpc.options import ConnectionOptions
 
 _log = logging.getLogger(logger_name(__name__))
 _T = TypeVar("_T")
@@ -117,7 +119,8 @@ class CopyReport:
 
 
 async def copy_tablet(tablet_id: str, address: str, roots: ServerRoots, *, options: CopyOptions | None = None,
-                      progress: Callable[[CopyProgress], None] | None = None, disk: Disk | None = None) -> CopyReport:
+                      progress: Callable[[CopyProgress], None] | None = None, disk: Disk | None = None,
+                      tls: Tls | None = None) -> CopyReport:
     """Copy a tablet from a running server into the directories of a stopped one.
 
     The copy has the source's Raft config; use `rewrite_raft_config` to make it an independent replica. After any error
@@ -130,6 +133,7 @@ async def copy_tablet(tablet_id: str, address: str, roots: ServerRoots, *, optio
         options: Concurrency, chunk size and retries.
         progress: Called with a `CopyProgress` as the copy advances.
         disk: The `kudu_storage.fs.Disk` that all writes go through.
+        tls: The certificate of a member or a superuser, for a source that has mutual TLS.
 
     Raises:
         ReplicaPresent: The destination has a replica already, or a tombstone with a later term.
@@ -142,7 +146,8 @@ async def copy_tablet(tablet_id: str, address: str, roots: ServerRoots, *, optio
         InvalidArgument: The tablet id or the address is invalid.
     """
     options = options or CopyOptions()
-    source = RemoteSource(address, options.patience)
+    check_tls(tls)
+    source = RemoteSource(address, options.patience, None if tls is None else tls.calling(ConnectionOptions()))
     try:
         with DiskThread() as thread:
             async with thread.opened(partial(CopiedFiles.open, roots, tablet_id, disk=disk)) as target:

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
-from kudu_storage.common.listing import unlisted
+from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
 from kudu_storage.former_names import logger_name
 from kudu_storage.process.forks import PerProcess
@@ -51,7 +51,7 @@ class Loaded(NamedTuple):
 
 
 @unlisted("arguments", "calling", "check_server", "is_member", "loaded", "server_options")
-class Tls:
+class Tls(metaclass=UnlistedInClass):
     """The certificates for mutual TLS, for the `tls=` of a `RaftReplica`, a cluster's client and `consensus.connect()`.
 
     To renew a certificate, replace its files. New connections use them without a restart: a member reads them every
@@ -154,7 +154,7 @@ class Tls:
         self._verify(calling, serving)
         self.loaded = Loaded(chain, trusted, serving, calling)
         self._terms.tls, self._contents = self.loaded.server_tls, contents
-        self._credentials.set_mutual(calling, self.check_server)
+        self._credentials.set_mutual(calling, self.check_server, self._paths[2])
         first = min(map(validity_of, [*chain, *issuers_of(chain, trusted)]), key=lambda one: one.expires_at)
         self._expiring = (f"the certificate {self._paths[0]}" if first.expires_at == expires_at
                           else f"the certificate of a CA in {self._paths[2]}")
@@ -204,7 +204,7 @@ class Tls:
     def check_server(self, certificate: bytes, peer_text: str) -> None:
         if not self.is_member(certificate):
             raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}",
-                                   advice="its name among the members, as in Tls(members=) or --tls_members")
+                                   advice="if that server belongs to the group, add one of its names to the members")
 
     def _identity_of(self, certificate: bytes) -> Identity:
         """The principal lists the certificate's names, as JSON."""

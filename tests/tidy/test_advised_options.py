@@ -21,6 +21,8 @@ from tidy.sources import MODULES, syntax_of
 NOT_PRINTED_BY = {
     "kudu_servers.local.layout:_check_same_cluster": ("quickstart", "test mini_cluster"),
     "kudu_servers.local.layout:plan_servers": ("quickstart", "test mini_cluster"),
+    # A server sends this advice to the clients that it refuses.
+    "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run"),
     "kudu_storage.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
     "kudu_storage.cli.roots:find_roots": ("local_replica copy_from_local",),
     "kudu_storage.cli.row_files:row_file": ("wal export",),

@@ -162,8 +162,9 @@ class ClientNegotiation:
             response = self._tls.shake_hands(data)
         except ssl.SSLCertVerificationError as error:
             is_stale = self._kind == "token" and self.terms.held.has_outlived_ca     # a new token comes with the CA
-            advice = ("the certificate of its CA in the file of Tls(ca=) or --tls_ca" if self.terms.is_mutual
-                      else "trust the CA of its cluster; a master's web page /ipki-ca-cert shows it")
+            advice = "trust the CA of its cluster; a master's web page /ipki-ca-cert shows it"
+            if self.terms.is_mutual:
+                advice = f"add the certificate of its CA to {self.terms.held.ca_path or 'the trusted ones'}"
             raise ServerNotTrusted(
                 f"{self.peer_text} has a certificate that no trusted CA has signed, or that is not valid now: "
                 f"{error.verify_message}", advice=advice,

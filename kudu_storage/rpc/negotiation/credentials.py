@@ -33,6 +33,7 @@ class Held(NamedTuple):
     # If it is set, only certificates authenticate. It gets the server's, with its address, and raises to reject it.
     check_server: Callable[[bytes, str], None] | None = None
     ca_expires_at: float = math.inf                 # of the master's own CA, if it was valid when it arrived
+    ca_path: str = ""                               # with `check_server`: the file of the CAs that `certified` trusts
 
     @property
     def has_outlived_ca(self) -> bool:
@@ -98,13 +99,15 @@ class Credentials:
         with self._lock:
             self._held = self._held._replace(keytab=keytab, certified=certified)
 
-    def set_mutual(self, certified: ssl.SSLContext, check_server: Callable[[bytes, str], None]) -> None:
+    def set_mutual(self, certified: ssl.SSLContext, check_server: Callable[[bytes, str], None],
+                   ca_path: str = "") -> None:
         """Authenticate both sides by their certificates, and by nothing else. Kudu's servers do not support this.
 
         `check_server` gets the server's verified certificate in DER and its address, and raises to reject it.
+        `ca_path` is the file of the CAs that `certified` trusts, which errors name.
         """
         with self._lock:
-            self._held = self._held._replace(certified=certified, check_server=check_server)
+            self._held = self._held._replace(certified=certified, check_server=check_server, ca_path=ca_path)
 
     def forget_token(self) -> None:
         """Send no authentication token until a master has issued a new one."""

@@ -8,6 +8,7 @@ import json
 import logging
 import os
 import pickle
+import shlex
 import shutil
 import subprocess
 import sys
@@ -144,8 +145,8 @@ async def test_a_refused_client_learns_the_cause_and_what_to_give(tmp_path):
         for name, options, text in [
                 ("app", None, r"has no certificate; try: .*tls=kudu_storage.Tls.* --tls_certificate"),
                 ("app", {"issuer": OTHER_CA}, r"not trusted: unable to get local issuer.*; try: .*--tls_certificate"),
-                ("app", {"trusted": [OTHER_CA]}, r"no trusted CA has signed.*; try: .*--tls_ca"),
-                ("app", {"members": "db-x"}, r"its names \['db-m'\] do not match.*; try: .*--tls_members"),
+                ("app", {"trusted": [OTHER_CA]}, r"no trusted CA has signed.*; try: add .* to .*rpc_ca_certificate_file"),
+                ("app", {"members": "db-x"}, r"its names \['db-m'\] do not match.*; try: .* to the members"),
                 ("member", {}, "must have a name, and one other than 'member'")]:
             tls = None if options is None else tls_of(tmp_path, name, **options)
             with pytest.raises(KuduNotAuthorized, match=text):
@@ -216,7 +217,7 @@ async def test_servers_and_clients_use_renewed_files(tmp_path):
 
 @pytest.mark.slow
 @in_loop
-async def test_a_client_whose_certificate_expires_is_told_so(tmp_path):
+async def test_a_client_whose_certificate_expires_learns_the_cause(tmp_path):
     async with lone_master(tmp_path) as master:
         tls = tls_of(tmp_path, "app", expires_at=(end := time.time() + 2))
         await until(lambda: time.time() > end + 1)
@@ -251,7 +252,7 @@ async def test_a_master_joins_and_a_tablet_is_copied_and_the_commands_work(tmp_p
 
         await masters[0].stop()
         code, output = await command("cluster", "doctor", listed, *options)
-        assert code == 1 and " ".join(options) in output, output
+        assert code == 1 and shlex.join(options) in output, output
         shutil.rmtree(tmp_path / "m0")
         await (await running.enter_async_context(master_at(0))).ready()
 
@@ -263,6 +264,9 @@ async def test_a_master_joins_and_a_tablet_is_copied_and_the_commands_work(tmp_p
                                      added.uuid, *options)
         assert code == 0, output
         assert added.manager.running(tablet_id)
+        await command("fs", "format", copy := f"--fs_wal_dir={tmp_path / 'copy'}")
+        code, output = await command("local_replica", "copy_from_remote", tablet_id, added.address, copy, *options)
+        assert code == 0 and "fetched" in output, output
 
         environment = {f"KUDU_STORAGE_{name[2:].upper()}": value
                        for name, _, value in (option.partition("=") for option in options)}
