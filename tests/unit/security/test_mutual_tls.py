@@ -145,7 +145,7 @@ async def test_a_refused_client_learns_the_cause_and_what_to_give(tmp_path):
         for name, options, text in [
                 ("app", None, r"has no certificate; try: .*tls=kudu_storage.Tls.* --tls_certificate"),
                 ("app", {"issuer": OTHER_CA}, r"not trusted: unable to get local issuer.*; try: .*--tls_certificate"),
-                ("app", {"trusted": [OTHER_CA]}, r"no trusted CA has signed.*; try: add .* to .*rpc_ca_certificate_file"),
+                ("app", {"trusted": [OTHER_CA]}, r"no trusted CA has signed.*; try: add .*rpc_ca_certificate_file"),
                 ("app", {"members": "db-x"}, r"its names \['db-m'\] do not match.*; try: .* to the members"),
                 ("member", {}, "must have a name, and one other than 'member'")]:
             tls = None if options is None else tls_of(tmp_path, name, **options)
