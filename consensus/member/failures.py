@@ -41,11 +41,16 @@ class PeerFailure(NamedTuple):
 
 
 class PeerFailures:
-    """The last failure of each of one replica's peers."""
+    """The last failure of each of one replica's peers.
 
-    def __init__(self, me: str, now: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
+    Args:
+        patience_s: For this long, failures are not logged as warnings, because the peers may still be starting too.
+    """
+
+    def __init__(self, me: str, now: Callable[[], datetime] = lambda: datetime.now(UTC), patience_s: float = 0) -> None:
         self._me = me
         self._now = now
+        self._patient_until = now() + timedelta(seconds=patience_s) if patience_s else None
         self._last: dict[str, PeerFailure] = {}
         self._failing: dict[str, deque[str]] = {}       # the texts that were last logged of each
         self._recovery_logged_at: dict[str, datetime] = {}
@@ -66,11 +71,16 @@ class PeerFailures:
     def failed(self, peer: str, text: str) -> None:
         """Record a failed RPC of any kind."""
         self._last[peer] = PeerFailure(peer, text, self._now(), False)
+        if self._patient_until is not None and self._last[peer].at >= self._patient_until:
+            self._patient_until = None
+            for texts in self._failing.values():
+                texts.clear()
         # Failures may alternate: an update finds no replica, and then the tablet copy is rejected.
         logged = self._failing.setdefault(peer, deque(maxlen=_LOGGED_TEXTS_KEPT))
         if text not in logged:
             logged.append(text)
-            _log.warning("%s: Raft RPCs to peer %s are failing: %s", self._me, peer, text)
+            _log.log(logging.WARNING if self._patient_until is None else logging.INFO,
+                     "%s: Raft RPCs to peer %s are failing: %s", self._me, peer, text)
 
     def heard(self, peer: str, message: object) -> None:
         """Record a response, or the transport's notice that there will be none."""

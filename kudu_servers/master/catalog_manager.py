@@ -36,6 +36,7 @@ from kudu_servers.master.leader.background_tasks import run_background_tasks
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.peers import PeerCheck
+from kudu_servers.master.relocation import Relocation
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, not_leading
 from kudu_servers.master.security import ClusterKeys
 from kudu_servers.master.state.retention_clocks import RetentionClocks
@@ -74,6 +75,7 @@ class CatalogManager:
     def __init__(self, base: ServerBase) -> None:
         self.base, self.group, self.tservers = base, Group(base), TServers(base)
         self.joining = Joining(base, self.group)
+        self._relocation = Relocation(base, self.group)
         self.keys = ClusterKeys(base.flags, base.keyring)
         self.cluster_id = ""
         self.authorizer = Authorizer(base, self.tservers)
@@ -108,7 +110,8 @@ class CatalogManager:
     def trouble(self) -> str | None:
         """Why this master has no running catalog or is kept out of the group, as far as it knows."""
         failure = self._failure()
-        reasons = [None if failure is None else f"its catalog has failed: {failure}", self.joining.trouble]
+        reasons = [None if failure is None else f"its catalog has failed: {failure}", self.joining.trouble,
+                   self._relocation.trouble]
         return "; ".join(filter(None, reasons)) or None
 
     def running(self) -> ReplicatedTablet:
@@ -221,7 +224,8 @@ class CatalogManager:
         return None if replica is None else replica.failure
 
     def _addresses(self) -> list[str]:
-        return self.group.listed or sorted(set(self._members().values()) - {""})
+        stored = sorted(set(self._members().values()) - {""})
+        return [*stored, *self.group.listed] if self.group.are_seeds else self.group.listed or stored
 
     def _needs_admission(self) -> bool:
         """Whether this master cannot vote by all that it has promised, and needs a copy (master/joining.J3)."""
@@ -249,12 +253,16 @@ class CatalogManager:
     # -- its life ------------------------------------------------------------------------------------------------------
     async def run(self, *, has_new_uuid: bool) -> None:
         """Run until cancelled, or raise a fatal error. See Joining.first_config() for `has_new_uuid`."""
+        self.manager.host.awaits_master = self._relocation.has_moved(self._members())
         self.manager.start()
         if not self.manager.replicas:
             config = await self.joining.first_config(has_new_uuid=has_new_uuid)
             if config is not None:
                 await self.manager.create(new_superblock(), config)
-        await _run_together(start_task(self._run_roles()), start_task(self._stay_a_member()))
+        duties = [self._run_roles(), self._stay_a_member()]
+        if self.group.are_seeds:
+            duties.append(self._relocation.run(self.manager))
+        await _run_together(*map(start_task, duties))
 
     async def _run_roles(self) -> None:
         while True:

@@ -1,13 +1,17 @@
 """The masters' Raft configuration: adding, replacing and removing masters, and asking them about themselves.
 
  G1  The stored configuration is authoritative. --master_addresses may name one more master, which is about to join.
+     With --master_addresses_are_seeds, it may name any.
  G2  An address belongs to the master that responds there. If that has a new UUID, as after the loss of its disk, it
      takes the place of the former one as a non-voter, in one change that the other voters must commit.
+ G3  A master that a recovery has given up is represented by a non-voter with a UUID that is derived from its own. So
+     an empty master at its address takes that place, and one that still has its files can tell that they are outdated.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import logging
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final, NamedTuple
@@ -46,6 +50,7 @@ class MasterDescription(NamedTuple):
     """What a master reports about itself.
 
     Attributes:
+        instance_seqno: Tells two processes with the same UUID apart.
         config, term, leads: Those of its catalog, if that is running or tombstoned.
         is_empty: It has no catalog replica in any state.
         listed: Its --master_addresses, if it shows them to this caller.
@@ -53,6 +58,7 @@ class MasterDescription(NamedTuple):
 
     address: str
     uuid: bytes
+    instance_seqno: int
     config: pb.RaftConfigPB | None
     term: int
     leads: bool
@@ -61,12 +67,18 @@ class MasterDescription(NamedTuple):
 
 
 class Group:
-    """This master's view of the other masters. Raises InvalidArgument for an invalid --master_addresses."""
+    """This master's view of the other masters. Raises InvalidArgument for an invalid --master_addresses.
+
+    Attributes:
+        heard_of: The masters that tablet servers have named while this one had no catalog.
+    """
 
     def __init__(self, base: ServerBase) -> None:
         self._base = base
         self.listed = _listed(base.flags)
-        if len(self.listed) > VOTERS_MAX:
+        self.are_seeds: bool = base.flags["master_addresses_are_seeds"]
+        self.heard_of: set[str] = set()
+        if len(self.listed) > VOTERS_MAX and not self.are_seeds:
             raise InvalidArgument(f"--master_addresses names {len(self.listed)} masters; {VOTERS_MAX} is the limit")
         for address in self.listed:
             check_callable(address, "a master")
@@ -74,7 +86,7 @@ class Group:
     def fits(self, addresses: Iterable[str]) -> bool:
         """Return whether --master_addresses names these masters, and at most one more (G1)."""
         members, listed = spelled(addresses), spelled(self.listed)
-        return members <= listed and len(listed - members) < 2
+        return self.are_seeds or (members <= listed and len(listed - members) < 2)
 
     def check_stored(self, config: pb.RaftConfigPB) -> None:
         """Raise InvalidArgument unless the stored configuration agrees with --master_addresses."""
@@ -126,7 +138,7 @@ class Group:
             raise MasterRefusal("Master already present", AppStatus.ALREADY_PRESENT, MasterError.MASTER_ALREADY_PRESENT)
         if entry.HasField("error"):
             raise CallRefused(f"Network error: {entry.error.message}")
-        returns = former is not None and entry.cluster_id == cluster_id
+        returns = (former is not None or self.are_seeds) and entry.cluster_id == cluster_id
         if entry.cluster_id and entry.member_type == MemberType.VOTER and not returns:
             raise CallRefused(f"Invalid argument: the master at {address} has the catalog of cluster "
                               f"{entry.cluster_id}; a new master must start with empty directories")
@@ -175,13 +187,19 @@ def host_port(address: str) -> pb.HostPortPB.Fields:
     return {"host": host, "port": port}
 
 
+def placeholder_of(uuid: str) -> str:
+    """Return the UUID that represents a master after a recovery has given it up (G3)."""
+    return hashlib.sha256(f"given up {uuid}".encode()).hexdigest()[:32]
+
+
 async def _call(channel: Channel, service: str, method: str, **fields: Any) -> Any:
     request = typed_method(service, method).request_type(**fields)
     return (await Proxy(channel, service).call(method, request, CallOptions(_CALL_TIMEOUT_S))).message
 
 
 async def _describe_master(channel: Channel, address: str) -> MasterDescription:
-    uuid = (await _call(channel, CONSENSUS, "GetNodeInstance")).node_instance.permanent_uuid
+    instance = (await _call(channel, CONSENSUS, "GetNodeInstance")).node_instance
+    uuid, seqno = instance.permanent_uuid, instance.instance_seqno
     # GetConsensusState omits a replica that is not running, so it cannot tell "none" from "not yet".
     last: pb.GetLastOpIdResponsePB = await _call(
         channel, CONSENSUS, "GetLastOpId", dest_uuid=uuid, tablet_id=MASTERS_TABLET.encode(),
@@ -195,9 +213,9 @@ async def _describe_master(channel: Channel, address: str) -> MasterDescription:
     except RemoteError:     # only superusers see flags, and the servers' user need not be one
         listed = None
     if not state.tablets:
-        return MasterDescription(address, uuid, None, 0, False, is_empty, listed)
+        return MasterDescription(address, uuid, seqno, None, 0, False, is_empty, listed)
     consensus = state.tablets[0].cstate
-    return MasterDescription(address, uuid, consensus.committed_config, consensus.current_term,
+    return MasterDescription(address, uuid, seqno, consensus.committed_config, consensus.current_term,
                              consensus.leader_uuid == uuid.decode("latin-1"), False, listed)
 
 

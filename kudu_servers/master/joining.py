@@ -10,6 +10,8 @@
      forgotten. The leader promotes it once it has caught up.
  J4  A master that has an intact catalog asks only for the place of another UUID at its own address, as when its disk is
      mounted again. So one that an operator has removed stays out.
+ J5  With --master_addresses_are_seeds, the survey also covers the masters that others name. So an outdated flag founds
+     no second cluster. A master without a catalog asks only for the place at its own address, and otherwise waits.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -17,14 +19,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection
-from typing import Final, NamedTuple
+from typing import Final
 
 from consensus.raft.configuration import INITIAL_OPID_INDEX, MemberType
 from consensus.transport.addresses import join_address
 from consensus.transport.configs import address_from
 from kudu_servers.base.server import ServerBase
-from kudu_servers.master.group import CONSENSUS, SERVICE, Group, MasterDescription, host_port, spelled
+from kudu_servers.master.group import CONSENSUS, SERVICE, Group, MasterDescription, host_port, placeholder_of, spelled
 from kudu_servers.master.rules.refusals import MasterError
+from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.errors import InvalidArgument, RpcError, Timeout
 from kudu_storage.former_names import logger_name
@@ -33,27 +36,10 @@ from kudu_storage.protos import pb
 _TIMEOUT_FLAG: Final = "raft_get_node_instance_timeout_ms"
 _PAUSE_S_MIN: Final = 0.01
 _PAUSE_S_MAX: Final = 1.0
+_HEARTBEAT_WAIT_S: Final = 1.5      # Tablet servers retry their masters every second.
 _WARNING_INTERVAL_S: Final = 30.0
 _SAME_LIST: Final = "the same --master_addresses for all masters"
 _log = logging.getLogger(logger_name(__name__))
-
-
-class _Survey(NamedTuple):
-    """The masters that have responded, and by address the reason why nothing is known of a master's catalog."""
-
-    masters: list[MasterDescription]
-    unknown: dict[str, str]
-
-    @property
-    def leader(self) -> MasterDescription | None:
-        return max((one for one in self.masters if one.leads), key=lambda one: one.term, default=None)
-
-    @property
-    def configs(self) -> list[pb.RaftConfigPB]:
-        return [one.config for one in self.masters if one.config is not None]
-
-    def address_of(self, uuid: bytes) -> str | None:
-        return next((one.address for one in self.masters if one.uuid == uuid), None)
 
 
 class Joining:
@@ -63,12 +49,14 @@ class Joining:
         trouble: What this master is waiting for, or None.
         is_admitted: Whether a leader has let it get a copy of the catalog (J3).
         is_asking: Whether the leader is being asked to add it, and will ask for its UUID in turn.
+        may_found: False if the owner knows that this master's cluster exists already.
     """
 
     def __init__(self, base: ServerBase, group: Group) -> None:
         self._base, self._group = base, group
         self.trouble: str | None = None
         self.is_admitted = self.is_asking = False
+        self.may_found = True
         self._logged_at = 0.0
 
     def reset(self) -> None:
@@ -83,12 +71,14 @@ class Joining:
         Timeout only if --raft_get_node_instance_timeout_ms is set.
         """
         listed, flags = self._group.listed, self._base.flags
-        if len(listed) < 2:
+        if len(listed) < 2 and not self._group.are_seeds:
             return initial_config({self._base.uuid.encode(): "".join(listed)})
+        if len(listed) == 1:        # J5
+            await asyncio.sleep(_HEARTBEAT_WAIT_S)
         loop = asyncio.get_running_loop()
         began = loop.time()
         while True:
-            survey = await self._survey(listed)
+            survey = await take_survey(self._base, self._group, listed)
             self._check_list(survey)
             if (config := self._founding_config(survey, has_new_uuid)) is not None:
                 self.reset()
@@ -102,9 +92,11 @@ class Joining:
                               advice=f"without --{_TIMEOUT_FLAG}, a master waits for the others indefinitely")
             await asyncio.sleep(min(_PAUSE_S_MIN + waited_s / 10, _PAUSE_S_MAX))
 
-    def _check_list(self, survey: _Survey) -> None:
+    def _check_list(self, survey: Survey) -> None:
         """Raise InvalidArgument if --master_addresses can be seen to be wrong."""
         me, listed = self._base.uuid.encode(), self._group.listed
+        if self._group.are_seeds and survey.configs:
+            return
         uuids = {one.uuid for one in survey.masters}
         if len(uuids) < len(survey.masters) or (len(uuids) == len(listed) and me not in uuids):
             raise InvalidArgument(
@@ -123,13 +115,14 @@ class Joining:
                     raise InvalidArgument(f"the server at {one.address} has --master_addresses={','.join(one.listed)}, "
                                           f"but this one has {','.join(listed)}", advice=_SAME_LIST)
 
-    def _founding_config(self, survey: _Survey, has_new_uuid: bool) -> pb.RaftConfigPB | None:
+    def _founding_config(self, survey: Survey, has_new_uuid: bool) -> pb.RaftConfigPB | None:
         """Return the initial configuration, if this master may start with an empty catalog (J1, J2)."""
         if not survey.configs:
-            return None if survey.unknown else initial_config({one.uuid: one.address for one in survey.masters})
+            is_agreed = self.may_found and not survey.unknown
+            return initial_config({one.uuid: one.address for one in survey.masters}) if is_agreed else None
         me = self._base.uuid.encode()
         is_new = has_new_uuid or not (survey.unknown or any(one.term for one in survey.masters))
-        if is_new and all(config.opid_index == INITIAL_OPID_INDEX and _peer(config, me) is not None
+        if is_new and all(config.opid_index == INITIAL_OPID_INDEX and peer_of(config, me) is not None
                           for config in survey.configs):
             return initial_config({peer.permanent_uuid: address_from(peer) for peer in survey.configs[0].peers})
         return None
@@ -137,27 +130,34 @@ class Joining:
     # -- while it runs -------------------------------------------------------------------------------------------------
     async def ask_for_copy(self, addresses: Collection[str]) -> None:
         """Make one attempt to be admitted for a copy of the catalog (J3)."""
-        await self._ask_for_copy(await self._survey(addresses))
+        await self._ask_for_copy(await take_survey(self._base, self._group, addresses))
 
     async def reclaim_address(self, addresses: Collection[str], is_own_cluster: Callable[[str], bool]) -> None:
-        """Make one attempt to take the place of another UUID at this master's address, if there is one (J4)."""
-        survey, me = await self._survey(addresses), self._base.uuid.encode()
+        """Make one attempt to take the place of another UUID at this master's address, if there is one (J4).
+
+        Raises InvalidArgument if a recovery has given this master up (group.G3).
+        """
+        survey, me = await take_survey(self._base, self._group, addresses), self._base.uuid.encode()
         leader, own = survey.leader, survey.address_of(me)
-        if leader is None or leader.config is None or own is None or _peer(leader.config, me) is not None:
+        if leader is None or leader.config is None or own is None or peer_of(leader.config, me) is not None:
             self._note(None)
+        elif peer_of(leader.config, placeholder_of(self._base.uuid).encode()) is not None:
+            raise InvalidArgument(f"the master at {leader.address} has recovered the cluster without this master",
+                                  path=str(self._base.roots.wal_root), advice="start it on empty directories")
         elif _predecessor(leader, own, me) and is_own_cluster(leader.uuid.decode("latin-1")):
             self._note(await self._ask_to_add(leader, own))
         else:
             self._note(f"it was removed from the cluster of the leader master at {leader.address}, or has the catalog "
                        "of another; it joins only if it is started on empty directories")
 
-    async def _ask_for_copy(self, survey: _Survey) -> None:
+    async def _ask_for_copy(self, survey: Survey) -> None:
         me = self._base.uuid.encode()
         leader, own = survey.leader, survey.address_of(me)
         if leader is None or leader.config is None or own is None:
             refusal: str | None = self._why_no_leader(survey, own)
-        elif (peer := _peer(leader.config, me)) is None:
-            refusal = await self._ask_to_add(leader, own)
+        elif (peer := peer_of(leader.config, me)) is None:
+            is_stranger = self._group.are_seeds and not _predecessor(leader, own, me)      # J5
+            refusal = "it is no member, and waits to be added" if is_stranger else await self._ask_to_add(leader, own)
         elif peer.member_type == MemberType.VOTER:
             refusal = await self._ask_to_demote(leader, leader.config)
         else:
@@ -202,28 +202,11 @@ class Joining:
             why = response.error.status.message
         return f"the leader master at {leader.address} has not made it a non-voter: {why}"
 
-    async def _survey(self, addresses: Collection[str]) -> _Survey:
-        async def describe(address: str) -> MasterDescription | str:
-            try:
-                return await self._group.describe(address)
-            except RpcError as error:
-                return error.detail
-
-        survey = _Survey([], {})
-        for address, one in zip(addresses, await asyncio.gather(*map(describe, addresses)), strict=True):
-            if isinstance(one, str):
-                survey.unknown[address] = one
-                continue
-            survey.masters.append(one)
-            if not one.is_empty and one.config is None and one.uuid != self._base.uuid.encode():
-                survey.unknown[address] = "its catalog is not running yet"
-        return survey
-
-    def _why_no_leader(self, survey: _Survey, own: str | None) -> str:
+    def _why_no_leader(self, survey: Survey, own: str | None) -> str:
         absent = [f"the master at {address} is not available: {why}" for address, why in survey.unknown.items()]
         if survey.leader is not None:
             return "; ".join(["none of the masters' addresses leads to it", *absent])
-        if not survey.configs and absent:
+        if not survey.configs and absent and self.may_found:
             return "; ".join(["it is waiting for the other masters", *absent])
         empty = [f"the master at {one.address} has no catalog" for one in survey.masters
                  if one.is_empty and one.address != own]
@@ -246,13 +229,9 @@ def initial_config(addresses: dict[bytes, str]) -> pb.RaftConfigPB:
          "last_known_addr": host_port(address) if address else None} for uuid, address in addresses.items()])
 
 
-def _peer(config: pb.RaftConfigPB, uuid: bytes) -> pb.RaftPeerPB | None:
-    return next((peer for peer in config.peers if peer.permanent_uuid == uuid), None)
-
-
 def _predecessor(leader: MasterDescription, address: str, me: bytes) -> str | None:
     """Return the UUID that the leader has in the place of this master, if that is another one."""
-    if leader.config is None or _peer(leader.config, me) is not None:
+    if leader.config is None or peer_of(leader.config, me) is not None:
         return None
     return next((peer.permanent_uuid.decode("latin-1") for peer in leader.config.peers
                  if address_from(peer).lower() == address.lower()), None)

@@ -15,12 +15,13 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
+from consensus.raft.configuration import VOTERS_MAX
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.access import Callers
 from kudu_servers.base.generic import printable
 from kudu_servers.base.heartbeat_extras import certificate_of, cursor_of, enforces_access, lacks_space
-from kudu_servers.base.master_list import MasterList, put_master_list
+from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.vitals_wire import vitals_of
 from kudu_servers.master.authorization import enforcement_warning
 from kudu_servers.master.catalog_manager import CatalogManager
@@ -163,6 +164,8 @@ class MasterService:
         cursor, leader = cursor_of(message), self._manager.leader
         if message.HasField("registration"):
             _check_scheme(message.replica_management_info)
+            if self._manager.tablet is None and (known := master_list_of(message)) is not None:
+                self._manager.group.heard_of.update(known.addresses[:VOTERS_MAX])
             await self._tservers.register(message.common.ts_instance, message.registration,
                                           follows_addresses=cursor is not None,
                                           led_term=None if leader is None else leader.term)
@@ -242,7 +245,8 @@ class MasterService:
         try:
             response.MergeFrom(type(response)(**self._own_entry()))
         except MasterRefusal as refusal:
-            if not self._manager.joining.is_asking:
+            manager = self._manager
+            if not manager.joining.is_asking and (manager.manager.replicas or not manager.group.are_seeds):
                 refusal.fill(response.error)
 
     def _own_entry(self) -> dict[str, Any]:

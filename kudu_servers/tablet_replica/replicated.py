@@ -45,6 +45,7 @@ from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.former_names import logger_name
@@ -74,7 +75,7 @@ class ReplicatedTablet:
         self.failure: BaseException | None = None
         self.has_diverged = False       # It has committed operations that a leader lacks.
         self.corrupt_segment: str | None = None     # the path of one that a tablet copy has met
-        self.peer_failures = PeerFailures(f"tablet {self.tablet_id}")
+        self.peer_failures = PeerFailures(f"tablet {self.tablet_id}", patience_s=START_PATIENCE_S)
         self.scan_counts = ScanCounts()
         self._shared = shared
         self._on_change = on_change

@@ -11,14 +11,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.heartbeat_extras import mark_lacking_space, put_certificate, put_cursor, put_enforces_access
-from kudu_servers.base.master_list import MasterList, master_list_of
+from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.server import ServerBase
 from kudu_servers.base.vitals_wire import put_vitals
 from kudu_servers.tserver.clock_check import ClockCheck
@@ -28,7 +29,8 @@ from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.admin.rebalancing.machines import put_machine
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
-from kudu_storage.errors import KuduStorageError, RpcError
+from kudu_storage.common.limits import START_PATIENCE_S
+from kudu_storage.errors import ConnectionLost, KuduStorageError, RpcError
 from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
@@ -47,6 +49,7 @@ class Heartbeater:
 
     Args:
         sequence: Numbers the reports to all masters, since two addresses may lead to the same one.
+        all_masters: The addresses of all masters that get heartbeats. They tell an empty one that its cluster exists.
         on_attempt: Is called after each heartbeat, whether or not it has succeeded.
 
     Attributes:
@@ -57,7 +60,7 @@ class Heartbeater:
 
     def __init__(self, master: tuple[str, int], base: ServerBase, reports: Reports, joined: asyncio.Event,
                  clock_check: ClockCheck, vitals: VitalsMonitor, relocation: Relocation, sequence: Iterator[int],
-                 on_attempt: Callable[[], None]) -> None:
+                 all_masters: Sequence[tuple[str, int]], on_attempt: Callable[[], None]) -> None:
         self.address, self._base, self._reports, self._joined = join_address(*master), base, reports, joined
         self._clock_check, self._vitals, self._relocation = clock_check, vitals, relocation
         self._new_channel = partial(Channel, *master, base.endpoint.peers.options)
@@ -65,7 +68,7 @@ class Heartbeater:
         self._loop = asyncio.get_running_loop()
         self._changed: set[str] = set()
         self._due = asyncio.Event()
-        self._sequence, self._on_attempt = sequence, on_attempt
+        self._sequence, self._all_masters, self._on_attempt = sequence, all_masters, on_attempt
         self.uuid, self.masters = b"", MasterList()
         self.trouble: str | None = None
         self._is_registered = self._leads = False
@@ -100,22 +103,25 @@ class Heartbeater:
         await self._channel.close()
 
     async def _run(self) -> None:
-        pause_s, said = _PAUSE_S, None
+        pause_s, said, patient_until = _PAUSE_S, None, self._loop.time() + START_PATIENCE_S
         while not self._relocation.is_duplicate:
             self._due.clear()
+            may_be_starting = False
             try:
                 trouble = await self._beat()
             except Exception as error:      # even a bug: without heartbeats the server would be presumed dead
-                trouble = str(error)
+                trouble = re.sub(rf"^{re.escape(_SERVICE)}\.\w+: ", "", str(error))      # One cause is logged once.
+                may_be_starting = isinstance(error, ConnectionLost) and self._loop.time() < patient_until
                 if not isinstance(error, KuduStorageError) and trouble != said:
                     _log.exception("failed to build a heartbeat to the master")
             interval_s = self._base.flags["heartbeat_interval_ms"] / 1000
             pause_s = _PAUSE_S if trouble is None else doubled_s(pause_s, interval_s)
             if trouble is not None:
                 self._is_registered, self._full_at = False, 0.0
-                if trouble != said:
-                    _log.warning("failed to heartbeat to master %s: %s%s", self.address, trouble, _hint(trouble))
-            said = self.trouble = trouble
+                if trouble != (self.trouble if may_be_starting else said):
+                    _log.log(logging.INFO if may_be_starting else logging.WARNING,
+                             "failed to heartbeat to master %s: %s%s", self.address, trouble, _hint(trouble))
+            said, self.trouble = None if may_be_starting else trouble, trouble
             self._on_attempt()
             earliest_s = self._loop.time() + pause_s
             if self._is_registered and self._full_at:
@@ -184,6 +190,7 @@ class Heartbeater:
             request.registration.CopyFrom(self._base.registration())
             put_machine(request.registration, self._base.flags["machine_name"])
             request.registration.MergeFromString(pb.RegistrationExtrasPB(enforces_versions=True).SerializeToString())
+            put_master_list(request, MasterList(addresses=tuple(join_address(*one) for one in self._all_masters)))
             management = request.replica_management_info
             management.replacement_scheme = management.PREPARE_REPLACEMENT_BEFORE_EVICTION
         put_cursor(request, self._relocation.cursor)

@@ -64,7 +64,7 @@ _log = logging.getLogger(logger_name(__name__))
 
 
 @keeps_former_module
-@unlisted("keyring", "manager")
+@unlisted("keyring", "manager", "send_heartbeats")
 class TabletServer(Server):
     """A tablet server that runs in this process, on the current asyncio event loop.
 
@@ -177,7 +177,8 @@ class TabletServer(Server):
         parts.callback(start_task(self._keep_measuring(vitals)).cancel)
         sequence = itertools.count(1)
         self._masters.start(lambda master, on_attempt: Heartbeater(
-            master, base, self._reports, self._joined, clock_check, vitals, relocation, sequence, on_attempt))
+            master, base, self._reports, self._joined, clock_check, vitals, relocation, sequence,
+            self._masters.addresses, on_attempt))
         parts.push_async_callback(self._masters.close)
         # The interval that has begun may be very long, as after a decommission that has failed.
         self.flags.watch(self._masters.wake, ["heartbeat_interval_ms"])
@@ -266,6 +267,10 @@ class TabletServer(Server):
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
         """Implements TabletCopier for the endpoint, which is made before the manager."""
         return await self.manager.start_tablet_copy(request)
+
+    def send_heartbeats(self) -> None:
+        """Send the next heartbeat to each master now."""
+        self._masters.wake()
 
     def _changed(self, tablet_id: str) -> None:
         self._reports.changed(tablet_id)

@@ -68,3 +68,6 @@ RPC_SIDECARS_MAX: Final = 10_000
 RPC_RECEIVE_STEP_BYTES: Final = 1 * MIB
 # The default rate of a scrub, which reads about 5 TB in a week and takes a few percent of a hard disk's bandwidth.
 SCRUB_BYTES_PER_S: Final = 8 * MIB
+
+# Servers that are started together come up within this time. Until then, one that is missing is worth no warning.
+START_PATIENCE_S: Final = 10.0

@@ -39,6 +39,10 @@ FLAGS: Final = (
     Flag("master_addresses", "",
          "Comma-separated host[:port] addresses of all masters, including this one. If empty, this is the only "
          "master."),
+    Flag("master_addresses_are_seeds", False,
+         "Use --master_addresses only to found a cluster and to find its masters. The stored Raft configuration then "
+         "wins over the flag, masters may change their addresses, and a new master joins only when it is added. Not a "
+         "Kudu flag."),
     *COMMON_FLAGS,
     *(replace(flag, default=_HISTORY_S) if flag.name == "tablet_history_max_age_sec" else flag
       for flag in REPLICA_FLAGS),

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import re
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Final
 
@@ -133,10 +133,11 @@ class TServer:
 
 
 class TServers:
-    """The counterpart of Kudu's TSManager."""
+    """The counterpart of Kudu's TSManager. The master's owner may replace `admits`, to keep replicas off servers."""
 
     def __init__(self, base: ServerBase) -> None:
         self.by_uuid: dict[bytes, TServer] = {}
+        self.admits: Callable[[TServer], bool] = lambda _: True
         self._base, self._flags = base, base.flags
         self._locations: dict[str, str] = {}
         self._started_at = time.monotonic()
@@ -162,9 +163,9 @@ class TServers:
             not self.is_dead(server)
 
     def candidates(self) -> list[Candidate]:
-        """Return the servers that are not presumed dead."""
+        """Return the servers that are admitted, and not presumed dead."""
         return [Candidate(server.uuid, server.location, server.is_last_resort, server.machine)
-                for server in self.by_uuid.values() if not self.is_dead(server)]
+                for server in self.by_uuid.values() if not self.is_dead(server) and self.admits(server)]
 
     def machines(self, uuids: Iterable[bytes]) -> Machines[bytes]:
         """Return the machines of these servers, as far as they have registered."""
