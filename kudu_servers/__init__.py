@@ -1,4 +1,4 @@
-"""Kudu's servers on kudu_storage and consensus: the tablet server, the master, their pages, and local clusters.
+"""Kudu's servers on kudu_storage and consensus: the tablet server, the master, `Node`, and local clusters.
 
 Public names are imported on first use, so importing this package loads neither asyncio nor the servers.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
@@ -13,11 +13,14 @@ from kudu_storage.former_names import keep_importable
 if TYPE_CHECKING:
     from kudu_servers.local.cluster import LocalCluster
     from kudu_servers.master.server import Master
+    from kudu_servers.node.node import Node
+    from kudu_servers.node.status import NodeStatus
     from kudu_servers.tserver.server import TabletServer
 
-__all__ = ["LocalCluster", "Master", "TabletServer"]
+__all__ = ["LocalCluster", "Master", "Node", "NodeStatus", "TabletServer"]
 
 _LAZY = {"LocalCluster": "kudu_servers.local.cluster", "Master": "kudu_servers.master.server",
+         "Node": "kudu_servers.node.node", "NodeStatus": "kudu_servers.node.status",
          "TabletServer": "kudu_servers.tserver.server"}
 
 keep_importable(__name__)

@@ -27,6 +27,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
                       "Inspect, copy and repair a stopped server's replicas."),
     "master": ("kudu_storage.cli.online.servers", "master", "Run a master; list, inspect and configure masters."),
     "monitoring": ("kudu_storage.cli.monitoring", "monitoring", "Print a Grafana dashboard and Prometheus alerts."),
+    "node": ("kudu_storage.cli.node", "node", "Run, inspect, grow and recover a group of nodes."),
     "pbc": ("kudu_storage.cli.pbc", "pbc", "Inspect protobuf container files."),
     "perf": ("kudu_storage.cli.online.perf", "perf", "Measure a cluster's write and scan performance."),
     "privileges": ("kudu_storage.cli.online.privileges", "privileges",

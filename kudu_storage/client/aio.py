@@ -93,7 +93,7 @@ class Client(BaseClient):
         self.write_queues: WeakMembers[WriteQueue] = WeakMembers()     # of its tables
         self._has_failed = False        # An exception is ending its `async with` block.
         self._sql_threads: SqlThreads | None = None
-        self._new_synchronous = functools.partial(
+        self._new_synchronous: Callable[[], SynchronousClient] = functools.partial(
             SynchronousClient, self.master_addrs, admin_timeout * 1000, rpc_timeout * 1000,
             **{**access, "trusted_certificates": self.settings.trusted_certificates})
 
@@ -116,9 +116,9 @@ class Client(BaseClient):
             _require_loop(self._loop)
         else:
             self._loop = running_loop()
-            self._cluster = Cluster(self._addresses, self._options, rpc_timeout_s=self._rpc_timeout_s)
+            self._cluster = self._new_cluster()
             try:
-                await self._cluster.masters.leader(self._deadline())
+                await self._connect()
             except BaseException:
                 await self.close()
                 raise
@@ -170,7 +170,10 @@ class Client(BaseClient):
 
     async def open_table(self, name: str, table_id: str | None = None) -> Table:
         """Open a table by `table_id` if that is given, otherwise by name. A rename does not change the ID."""
-        return Table(self, await self.cluster.open_table(name, self._deadline(), table_id=table_id))
+        return self._table_from(await self.cluster.open_table(name, self._deadline(), table_id=table_id))
+
+    def _table_from(self, info: TableInfo) -> Table:
+        return Table(self, info)
 
     async def table_exists(self, table_name: str) -> bool:
         """Return whether a table of this name exists. Soft-deleted tables count as existing."""

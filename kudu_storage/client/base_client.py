@@ -72,6 +72,13 @@ class BaseClient:
     def __repr__(self) -> str:
         return f"<Client of {', '.join(self.master_addrs)}>"
 
+    def _new_cluster(self) -> Cluster:
+        """Return a core for the running event loop."""
+        return Cluster(self._addresses, self._options, rpc_timeout_s=self._rpc_timeout_s)
+
+    async def _connect(self) -> None:
+        await self.cluster.masters.leader(self._deadline())
+
     def _deadline(self) -> Deadline:
         return Deadline(self._admin_timeout_s)
 

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
 from kudu_storage.client.base_client import BaseClient
-from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import DirectCall
@@ -49,7 +48,6 @@ from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls
-from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
@@ -107,7 +105,7 @@ class Client(BaseClient):
         self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py
         self._set_up()
         try:
-            self._admin(self._cluster.masters.leader)
+            self.run(self._connect())
         except BaseException:
             self._finalizer()       # a traceback keeps this object alive, and would keep its sockets open
             raise
@@ -116,7 +114,7 @@ class Client(BaseClient):
     def _set_up(self, latest_timestamp: int = 0) -> None:
         """Make a loop and a core for this process: the sockets that a fork inherits are its parent's."""
         self._loop = SharedLoop()
-        self._cluster = self._loop.run(_new_cluster(self._addresses, self._options, self._rpc_timeout_s))
+        self._cluster = self._loop.run(_called(self._new_cluster))
         self._cluster.observe(latest_timestamp)
         self._finalizer = Finalizer(self, _end, self._loop, self._cluster, os.getpid())
         self._pid = os.getpid()     # last: other threads read it without a lock
@@ -240,7 +238,7 @@ class Client(BaseClient):
 
     def open_table(self, name: str, table_id: str | None = None) -> Table:
         """Open a table by `table_id` if that is given, otherwise by name. A rename does not change the ID."""
-        return Table(self, self._admin(lambda deadline: self.cluster.open_table(name, deadline, table_id=table_id)))
+        return self.table_from(self._admin(lambda deadline: self.cluster.open_table(name, deadline, table_id=table_id)))
 
     def table_from(self, info: TableInfo) -> Table:
         """Return the table that a scan token describes, without contacting the masters."""
@@ -347,8 +345,8 @@ class Client(BaseClient):
                              dry_run=dry_run, check_first=check_first)
 
 
-async def _new_cluster(addresses: Sequence[Address], options: ConnectionOptions, rpc_timeout_s: float) -> Cluster:
-    return Cluster(addresses, options, rpc_timeout_s=rpc_timeout_s)
+async def _called(function: Callable[[], _Result]) -> _Result:
+    return function()
 
 
 def _new_database() -> Database:

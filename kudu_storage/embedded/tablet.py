@@ -34,7 +34,7 @@ from kudu_storage.embedded.backends.options import (
     scrub_options,
 )
 from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
-from kudu_storage.embedded.backends.which_tablet import check_same, choose, find, wanted_schema
+from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.embedded.write_path import write_operations, write_record
@@ -54,6 +54,7 @@ from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.alterer import SchemaAlterer, adding
+from kudu_storage.schema.comparison import check_same, wanted_schema
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.linearizable import require_latest

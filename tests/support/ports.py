@@ -21,9 +21,29 @@ def reserve_port() -> int:
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     holder.bind(("127.0.0.1", 0))
     _held.append(holder)
-    if len(_held) > HELD_MAX:
+    while len(_held) > HELD_MAX:
         _held.popleft().close()
     return int(holder.getsockname()[1])
+
+
+def reserve_node_address() -> str:
+    """An address whose port and the next one are reserved."""
+    while True:
+        port = reserve_port()
+        if reserve_port() == port + 1 or _reserve(port + 1):      # The simulated kernel counts upwards.
+            return f"127.0.0.1:{port}"
+
+
+def _reserve(port: int) -> bool:
+    holder = socket.socket()
+    try:
+        holder.bind(("127.0.0.1", port))     # Without SO_REUSEADDR, this fails if another test has reserved it.
+    except (OSError, OverflowError):
+        holder.close()
+        return False
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    _held.append(holder)
+    return True
 
 
 def reserve_address() -> str:

@@ -58,7 +58,8 @@ ARROWS = {
         "tserver": "security tablet_copy tablet_replica base tablet_manager pages",
         "master": "security tablet_copy tablet_replica base tablet_manager pages",
         "local": "base master tserver",
-        "commands": "tablet_copy base tablet_manager tserver master local",
+        "node": "tablet_replica base tablet_manager tserver master",
+        "commands": "tablet_copy base tablet_manager tserver master local node",
     },
 }
 STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "background", "fs", "wal", "scrub", "rpc"}
@@ -85,8 +86,13 @@ NATIVE_IN = {
         "base.crc32c": "checksums of what is copied",
         "base.follow_ups": "work that a callback of the loop leaves for its own end",
         "base.heap": "the allocators of a server's own process",
+        "base.lock_file": "the lock of a node's directory, which a fork does not inherit",
         "base.loop_time": "the loop's clock without a call of Python",
+        "base.uninterrupted": "whether gevent has patched the threads",
         "encoding.fields": "the chunks of a tablet copy, which are sent without being copied",
+        "rows.layout": "the columns of a node's local lookups",
+        "rows.wanted_keys": "the keys and requests of those lookups",
+        "scans.point_reader": "their rows",
         "wal.batch": "the buffers that logs keep, for the memory page",
         "wal.log_caches": "the limit that the caches of all logs share",
     },
@@ -176,6 +182,7 @@ def test_consensus_imports_only_storage_and_rpc() -> None:
 def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
     require_none((module, name) for module, name in imports_within("kudu_servers")
                  if place_of(name) in {("kudu_storage", "embedded"), ("consensus", "replica")}
+                 and module != "kudu_servers.node.adoption"
                  and module not in {f"kudu_servers.commands.{name}"
                                     for name in ("raft_group", "raft_recover", "raft_survivor", "raft_trail", "scrub")})
 

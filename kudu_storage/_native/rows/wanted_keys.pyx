@@ -16,6 +16,7 @@ cdef enum:
     EQUALITY_VALUE = 1 << 3 | 2
     RESPONSE_HAS_MORE = 3 << 3
     RESPONSE_ROWWISE = 4 << 3 | 2
+    RESPONSE_SNAPSHOT = 6 << 3 | 1
     RESPONSE_METRICS = 8 << 3 | 2
     RESPONSE_PROPAGATED = 9 << 3 | 1
     ROWWISE_COUNT = 1 << 3
@@ -147,7 +148,7 @@ cdef bint _parse_response(Cursor cursor, Found* found) noexcept:
         elif tag == RESPONSE_ROWWISE:
             if not _parse_rowwise(cursor_of(field.bytes.data, field.bytes.size), found):
                 return False
-        elif not (tag == RESPONSE_METRICS or (tag == RESPONSE_HAS_MORE and not field.value)):
+        elif not (tag == RESPONSE_METRICS or tag == RESPONSE_SNAPSHOT or (tag == RESPONSE_HAS_MORE and not field.value)):
             return False
     return True
 

@@ -113,6 +113,7 @@ cdef class PointReader:
     Args:
         layout: the tablet's columns; a row comes out with all of them.
         row_type: a subclass of tuple without state of its own.
+        waits: whether files are read. Otherwise a row that needs one raises BlockingIOError.
     """
     cdef readonly RowLayout layout
     cdef object row_type
@@ -125,13 +126,13 @@ cdef class PointReader:
     cdef list places                # in the layout, of the columns that come out
     cdef bint waits                 # for files; else BlockingIOError
 
-    def __init__(self, RowLayout layout not None, row_type):
+    def __init__(self, RowLayout layout not None, row_type, *, bint waits=True):
         cdef int32_t i
         if self.ways != NULL:
             raise InvalidArgument("the reader was initialized twice")
         self.layout = layout
         self.row_type = row_type
-        self.waits = True
+        self.waits = waits
         self.keys = KeyEncoder(layout)
         self.described = list(layout.schema)
         self.kinds = [column.type.name for column in self.described]

@@ -59,10 +59,11 @@ class Leader(NamedTuple):
 
 
 class Masters:
-    """The masters of one cluster."""
+    """The masters of one cluster. An owner that knows the current ones sets `current`, which each search calls."""
 
     def __init__(self, addresses: Sequence[Address], servers: Servers, rpc_timeout_s: float) -> None:
         self.addresses = tuple(addresses)       # as the user gave them
+        self.current: Callable[[], Sequence[Address]] | None = None
         self._servers = servers
         self.rpc_timeout_s = rpc_timeout_s
         self._leader: Leader | None = None
@@ -127,7 +128,7 @@ class Masters:
         if len(troubles) == len(asked):
             # Prefer a master's verdict on this client's token to an error from one that cannot verify tokens yet.
             raise next((one for one in refusals if getattr(one, "code", None) is not None), (refusals or troubles)[0])
-        if len(self._all_there_are) > len(self._candidates()):
+        if self.current is None and len(self._all_there_are) > len(asked):
             named, there = (",".join(map(str, addresses)) for addresses in (self.addresses, self._all_there_are))
             raise statuses.cluster_error(
                 statuses.CONFIGURATION_ERROR, f"no leader master found. Client configured with {len(self.addresses)} "
@@ -137,7 +138,7 @@ class Masters:
 
     def _candidates(self) -> tuple[Address, ...]:
         """Return the configured master addresses, and those of masters added since this client was created."""
-        return (*self.addresses, *self._added)
+        return (*self.addresses, *self._added) if self.current is None else tuple(self.current())
 
     async def _ask(self, address: Address) -> Leader | None:
         """Ask a master for its role, and return it if it is the leader, otherwise None. Raises RpcError."""
@@ -177,7 +178,7 @@ class Masters:
 
     def _leader_of(self, address: Address, response: pb.ConnectToMasterResponsePB) -> Leader | None:
         members = tuple(Address(one.host, one.port) for one in response.master_addrs)
-        if self._first_members:
+        if self._first_members and self.current is None:
             self._added += [member for member in members if member not in (*self._first_members, *self._candidates())]
         if not _leads(response):
             self._all_there_are = members

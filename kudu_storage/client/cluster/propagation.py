@@ -26,16 +26,16 @@ _log = logging.getLogger(__name__)
 class Propagation:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._last_writes: dict[str, int] = {}          # timestamps by tablet id
+        self.last_writes: dict[str, int] = {}           # timestamps by tablet id; the clients of a node share them
         self._behind_until: dict[str, float] = {}       # times of the loop by server uuid
 
     def wrote(self, tablet: Tablet, timestamp: int) -> None:
-        self._last_writes[tablet.id] = max(timestamp, self._last_writes.get(tablet.id, 0))
+        self.last_writes[tablet.id] = max(timestamp, self.last_writes.get(tablet.id, 0))
 
     def timestamp_for(self, tablet: Tablet, server: TabletServer) -> int:
         """The propagated timestamp of the next request; 0 for none."""
         if self._behind_until and self._is_behind(server):
-            return self._last_writes.get(tablet.id, 0)
+            return self.last_writes.get(tablet.id, 0)
         return self._cluster.latest_timestamp
 
     async def was_too_far_ahead(self, timestamp: int, status: pb.AppStatusPB, tablet: Tablet,
@@ -44,7 +44,7 @@ class Propagation:
 
         status: the AppStatusPB of the failure. Kudu has no error code for this, so the server is asked for its time.
         """
-        if status.code != statuses.INVALID_ARGUMENT or timestamp <= self._last_writes.get(tablet.id, 0):
+        if status.code != statuses.INVALID_ARGUMENT or timestamp <= self.last_writes.get(tablet.id, 0):
             return False
         try:
             ahead_us = to_micros(timestamp) - to_micros(await self._cluster.clock_of(server))

@@ -35,7 +35,7 @@ from kudu_storage.embedded.backends.overdue import run_overdue_maintenance
 from kudu_storage.embedded.backends.recovery import commit_pending, leader_of
 from kudu_storage.embedded.backends.repeated_keys import delete_earlier_rows
 from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
-from kudu_storage.embedded.backends.which_tablet import check_same, check_version_column, choose
+from kudu_storage.embedded.backends.which_tablet import choose
 from kudu_storage.embedded.expiry.thread import wait_for_ending
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import (
@@ -54,6 +54,7 @@ from kudu_storage.local_replica.lifecycle.open_checks import check_group
 from kudu_storage.local_replica.lifecycle.recovery import lacks_alteration, log_lost_alteration
 from kudu_storage.replay.recovered_rows import recover_rows
 from kudu_storage.replay.rowsets_on_disk import age_of_history
+from kudu_storage.schema.comparison import check_same, check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.tablet.maintenance.operations import Maintenance

@@ -17,11 +17,11 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
-from kudu_storage.embedded.backends.which_tablet import check_version_column
 from kudu_storage.errors import (
     KuduStorageError,
 )
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.schema.comparison import check_version_column
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import At

@@ -20,7 +20,7 @@ from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
 from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.backends.opening import create_local, open_local
 from kudu_storage.embedded.backends.options import check_options
-from kudu_storage.embedded.backends.which_tablet import check_same, choose, find
+from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.embedded.shared._wire import message
@@ -42,6 +42,7 @@ from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.comparison import check_same
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, Condition
 from kudu_storage.table.outcomes import with_verdicts

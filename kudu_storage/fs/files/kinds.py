@@ -203,6 +203,9 @@ OUTCOMES: Final = _kind(_ROOT, "outcomes/*", _E.RECORD, _L.OWNER,
 REMOVAL: Final = _kind(_ROOT, "removal/*", _E.RECORD, _L.OWNER,
                        "A Raft replica has to learn from its peers again that it was removed.")
 TRAIL: Final = _kind(_ROOT, "trail/*", _E.TEXT, _L.NOTHING, "Operators cannot read the replica's earlier events.")
+NODE: Final = _kind(_ROOT, "kudu-storage.node", _E.RECORD, _L.OWNER,
+                    "A node needs its `me` and `peers` at its next start, which writes the file again.")
+NODE_LOCK: Final = _kind(_ROOT, ".kudu-storage.node-lock", _E.NONE, _L.NOTHING, "The node restarts its servers.")
 
 # -- an archive --------------------------------------------------------------------------------------------------------
 for _name, _encoding, _loss, _meaning in (

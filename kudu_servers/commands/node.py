@@ -1,0 +1,166 @@
+"""The `kudu-storage node` commands. Each finds the node's address and certificates in its directory."""
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from kudu_storage.cli.flags import FlagCommand
+from kudu_storage.cli.tls_options import take_tls, with_tls
+from kudu_storage.cli.units import Bytes, FractionalSeconds
+
+if TYPE_CHECKING:
+    from kudu_servers.node.group import Group
+    from kudu_servers.node.settings import Settings
+
+_T = TypeVar("_T")
+_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, resolve_path=True))
+
+
+def _timeout(default_s: float, text: str = "Time to wait.") -> Callable[[Callable[..., None]], Callable[..., None]]:
+    return click.option("--timeout", type=FractionalSeconds(min=0), default=default_s, show_default=True,
+                        metavar="SECONDS", help=text)
+
+
+@click.command("run", cls=FlagCommand)
+@_directory
+@click.option("--me", metavar="NAME", help="This node's name in --peers.")
+@click.option("--peers", metavar="NAME=HOST:PORT,...", help="The nodes of the group, including this one.")
+@click.option("--listen", metavar="HOST[:PORT]", help="Where to listen, if that is not the node's address.")
+@click.option("--insecure", is_flag=True, default=None, help="Allow listening beyond the loopback without TLS.")
+@click.option("--memory_limit", type=Bytes(), metavar="SIZE", help="Memory for unflushed rows, caches and scans.")
+@click.option("--web_port", type=int, metavar="PORT", help="Serve pages and metrics on this port and the next.")
+@with_tls
+def run(directory: str, **options: Any) -> None:
+    """Serve a node from this process, until SIGTERM or Ctrl-C.
+
+    The programs that open DIR become its clients, and one of them serves it again when this command ends. An option
+    that is not given is as it was when DIR was last served. A new DIR needs --me.
+    """
+    import logging
+    import signal
+
+    from kudu_servers.node.adoption import check_not_a_tablet
+    from kudu_servers.node.directory import read_record
+    from kudu_servers.node.home import Home
+    from kudu_servers.node.settings import Settings
+
+    options["tls"] = take_tls(options)
+    if options["peers"] is not None:
+        options["peers"] = dict(map(_peer_of, options["peers"].split(",")))
+    given = {name: value for name, value in options.items() if value is not None}
+    record = read_record(directory)
+    if record is None and "me" not in given:        # A group of one would hide that the disk is empty.
+        raise click.UsageError(f"no program has opened {directory} as a node yet; give --me and --peers")
+    settings = Settings(**given) if record is None else Settings.from_json(record.settings, **given)
+    logging.basicConfig(level=logging.INFO, format="%(levelname).1s%(asctime)s %(module)s] %(message)s")
+    stopping = {signal.SIGTERM, signal.SIGINT}
+    signal.pthread_sigmask(signal.SIG_BLOCK, stopping)      # The servers' threads inherit this.
+    home = Home(directory, settings, check_not_a_tablet, is_dedicated=True)
+    try:
+        signal.sigwait(stopping)
+    finally:
+        home.close()
+
+
+def _peer_of(text: str) -> tuple[str, str]:
+    name, has_name, address = text.strip().partition("=")
+    if not has_name:
+        raise click.UsageError(f"--peers needs a name and an address, as in a=db-1:7050, not {text!r}")
+    return name, address
+
+
+@click.command("status", cls=FlagCommand)
+@_directory
+def status(directory: str) -> None:
+    """Print what is wrong with a node's group, and how many more failures it survives.
+
+    The exit code is 0 if nothing is wrong, and 1 otherwise.
+    """
+    found = _with_group(directory, lambda group: group.status())
+    click.echo(found)
+    if found.problems:
+        raise SystemExit(1)
+
+
+@click.command("ready", cls=FlagCommand)
+@_directory
+@_timeout(600)
+def ready(directory: str, timeout: float) -> None:
+    """Wait until a node has caught up, so that another one may be stopped."""
+    _with_group(directory, lambda group: group.until_ready(timeout))
+
+
+@click.command("add", cls=FlagCommand)
+@_directory
+@_timeout(600)
+def add(directory: str, timeout: float) -> None:
+    """Add the running node in DIR to the group of its peers, and wait until it has caught up."""
+    async def add_self(group: Group) -> str:
+        survey = await group.survey()
+        await group.add(name := survey.name(survey.address), survey.address, timeout)
+        return name
+
+    click.echo(f"Node {_with_group(directory, add_self)} is a member, and has caught up.")
+
+
+@click.command("remove", cls=FlagCommand)
+@_directory
+@click.argument("name")
+@_timeout(600)
+def remove(directory: str, name: str, timeout: float) -> None:
+    """Remove the node NAME from the group of the node in DIR."""
+    _with_group(directory, lambda group: group.remove(name, timeout))
+    click.echo(f"Node {name} is removed. Stop it, and delete its directory.")
+
+
+@click.command("recover", cls=FlagCommand)
+@_directory
+@click.option("--dry_run", is_flag=True, help="Print what may be lost, and change nothing.")
+@_timeout(5, "Time to wait for nodes that are only starting.")
+def recover(directory: str, dry_run: bool, timeout: float) -> None:
+    """Let the remaining nodes go on after a majority is lost for good. Writes that only the lost ones had are lost.
+
+    DIR is the directory of a remaining node, which may be running or stopped. The other remaining nodes must run.
+    """
+    import contextlib
+
+    from kudu_servers.node import recovery
+    from kudu_servers.node.adoption import check_not_a_tablet
+    from kudu_servers.node.home import Home
+
+    async def work(group: Group) -> None:
+        survey = await recovery.survey_of_loss(group, timeout)
+        if (objection := recovery.objection(survey)) is not None:
+            raise click.ClickException(f"{objection}.\n{survey.status()}")
+        click.echo("\n".join(recovery.consequences(survey)))
+        if not dry_run:
+            await recovery.recover(group, survey)
+        click.echo("Nothing was changed." if dry_run else "The group is recovered.")
+
+    with contextlib.closing(Home(directory, _stored_settings(directory), check_not_a_tablet)):
+        _with_group(directory, work)
+
+
+def _stored_settings(directory: str) -> Settings:
+    from kudu_servers.node.directory import read_record
+    from kudu_servers.node.settings import Settings
+    from kudu_storage.errors import NotFound
+
+    if (record := read_record(directory)) is None:
+        raise NotFound("no program has opened this directory as a node", path=directory,
+                       advice="the path that Node.open() is given")
+    return Settings.from_json(record.settings)
+
+
+def _with_group(directory: str, work: Callable[[Group], Awaitable[_T]]) -> _T:
+    import asyncio
+
+    from kudu_servers.node.group import Group
+
+    async def connected() -> _T:
+        async with Group(directory, _stored_settings(directory)) as group:
+            return await work(group)
+
+    return asyncio.run(connected())

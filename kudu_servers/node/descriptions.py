@@ -1,0 +1,110 @@
+"""What a node says about itself, and the RPC that asks for it. Runs on an event loop."""
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import asdict, dataclass, fields
+from typing import Any, Final, TypeVar
+
+from consensus.raft.progress import Health
+from consensus.transport.addresses import split_address
+from kudu_servers.base.generic import printable
+from kudu_servers.node.settings import master_address
+from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_storage.admin.single_server import CATALOG
+from kudu_storage.client.cluster.addresses import Address
+from kudu_storage.client.cluster.servers import Servers
+from kudu_storage.errors import NoSuchMethod, RpcError
+from kudu_storage.rpc.core.framing import Method
+from kudu_storage.rpc.services import Service
+
+_SERVICE: Final = "kudu_storage.NodeService"
+_Value = TypeVar("_Value", "Replica", "Description")
+
+
+@dataclass(frozen=True)
+class Replica:
+    """A running replica of a tablet or of the catalog.
+
+    Attributes:
+        peers, voters, config_index: Its committed Raft configuration, with the addresses by UUID.
+        healthy: The members that keep up with it, if it leads.
+    """
+
+    uuid: str
+    table: str
+    term: int
+    leader: str | None
+    last: list[int]
+    commit_index: int
+    applied_index: int
+    is_readable: bool
+    peers: dict[str, str]
+    voters: list[str]
+    config_index: int
+    healthy: list[str]
+
+    @property
+    def leads(self) -> bool:
+        return self.leader == self.uuid
+
+
+@dataclass(frozen=True)
+class Description:
+    """One node.
+
+    Attributes:
+        replicas: By tablet ID, including the catalog's.
+        tablets: The names of the tables by tablet ID, if this node has the leader master.
+    """
+
+    name: str
+    cluster_id: str
+    troubles: list[str]
+    replicas: dict[str, Replica]
+    tablets: dict[str, str] | None
+
+    @property
+    def catalog(self) -> Replica | None:
+        return self.replicas.get(CATALOG)
+
+
+def replicas_of(manager: TabletManager, uuid: str) -> dict[str, Replica]:
+    found = {}
+    for tablet in manager.tablets():
+        if (status := tablet.status()) is not None:
+            config = status.committed_config
+            found[tablet.tablet_id] = Replica(
+                uuid, printable(tablet.superblock.table_name), status.term, status.leader_id, list(status.last),
+                status.commit_index, tablet.rows.applied_index, tablet.has_caught_up,
+                {peer.peer_id: peer.address for peer in config.peers}, list(config.voters), config.opid_index,
+                [uuid, *(peer.peer_id for peer in status.peers if peer.health is Health.HEALTHY)])
+    return found
+
+
+def node_service(describe: Callable[[], Description]) -> Service:
+    return Service(_SERVICE, {"Describe": lambda _: json.dumps(asdict(describe())).encode()})
+
+
+async def describe_all(servers: Servers, addresses: Iterable[str], timeout_s: float) -> dict[str, Description | str]:
+    """Return the description of the node at each address, or why there is none."""
+    async def describe(address: str) -> Description | str:
+        channel = servers.channel(Address(*split_address(master_address(address))))
+        try:
+            reply = await channel.call(Method(_SERVICE, "Describe"), b"", timeout_s=timeout_s)
+        except NoSuchMethod:
+            return "the server at the next port is no node, or is still starting"
+        except RpcError as error:
+            return error.detail.removeprefix(f"{_SERVICE}.Describe: ")
+        value = json.loads(bytes(reply.message))
+        replicas = {tablet_id: _made(Replica, one) for tablet_id, one in value["replicas"].items()}
+        return _made(Description, {**value, "replicas": replicas})
+
+    asked = list(dict.fromkeys(addresses))
+    return dict(zip(asked, await asyncio.gather(*map(describe, asked)), strict=True))
+
+
+def _made(cls: type[_Value], values: Mapping[str, Any]) -> _Value:
+    """A later release may say more."""
+    return cls(**{one.name: values[one.name] for one in fields(cls)})

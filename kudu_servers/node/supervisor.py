@@ -1,0 +1,172 @@
+"""The thread with which a process competes for a node's directory, and runs its servers while it has it."""
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import Executor, Future, InvalidStateError
+from typing import Final, TypeVar, TypeVarTuple
+
+from consensus.transport.addresses import split_address
+from kudu_servers.base.event_loop import ServerLoop
+from kudu_servers.node.directory import NodeLock, Record, read_record, write_record
+from kudu_servers.node.local_reads import LocalReplicas
+from kudu_servers.node.servers import NodeServers
+from kudu_servers.node.settings import DEFAULT_NAME, Settings
+from kudu_storage.background.blocking import reserve_executor
+from kudu_storage.errors import InvalidArgument, KuduStorageError, NoSpace
+from kudu_storage.process.process_end import Finalizer
+
+_T = TypeVar("_T")
+_Ts = TypeVarTuple("_Ts")
+_POLL_S: Final = 0.05
+_RETRY_S: Final = 1.0
+_log = logging.getLogger(__name__)
+
+
+class Supervisor:
+    """Serves the directory whenever no other process does, until stop() or the end of this process.
+
+    If it serves at once, the constructor waits until the servers listen, and raises their error.
+    """
+
+    def __init__(self, directory: str, settings: Settings, replicas: LocalReplicas, *, is_dedicated: bool) -> None:
+        self._directory, self._settings, self._replicas = directory, settings, replicas
+        self._is_dedicated, self._pid = is_dedicated, os.getpid()
+        self._lock = NodeLock(directory, is_dedicated=is_dedicated)
+        self._should_stop = threading.Event()
+        self._end_servers: Callable[[], object] = lambda: None
+        self._first_attempt: Future[Exception | None] = Future()
+        self._thread = threading.Thread(target=self._run, name="kudu-storage-node", daemon=True)
+        self.stop = Finalizer(self, self._stop)
+        try:
+            self._thread.start()
+            if (error := self._first_attempt.result()) is not None:
+                raise error
+        except BaseException:
+            self.stop()
+            raise
+
+    def _stop(self) -> None:
+        if self._pid == os.getpid():
+            self._should_stop.set()
+            with contextlib.suppress(RuntimeError):     # The loop is closed.
+                self._end_servers()
+            if self._thread.is_alive():
+                self._thread.join()
+            self._lock.close()
+
+    def _note_attempt(self, error: Exception | None) -> None:
+        with contextlib.suppress(InvalidStateError):
+            self._first_attempt.set_result(error)
+
+    def _run(self) -> None:
+        said = ""
+        while not self._should_stop.is_set():
+            try:
+                self._compete()
+            except Exception as error:
+                self._note_attempt(error)
+                if not self._should_stop.wait(_RETRY_S) and said != (said := str(error)):
+                    _log.error("this process cannot serve its node: %s", error,
+                               exc_info=None if isinstance(error, KuduStorageError) else error)
+
+    def _compete(self) -> None:
+        if not self._lock.is_current:
+            self._lock, former = NodeLock(self._directory, is_dedicated=self._is_dedicated), self._lock
+            former.close()
+        if self._lock.acquire():
+            try:
+                self._serve(claim(self._directory, self._settings))
+            finally:
+                self._lock.release()
+        elif not self._is_dedicated:
+            self._note_attempt(None)
+        self._should_stop.wait(_POLL_S)
+
+    def _serve(self, record: Record) -> None:
+        loop = _NodeLoop()
+        servers = NodeServers(self._directory, self._settings, record, self._replicas, self._note_attempt)
+        self._end_servers = lambda: loop.call_soon_threadsafe(servers.end)
+        try:
+            if not self._should_stop.is_set():
+                loop.run_until_complete(servers.run(self._lock))
+        finally:
+            for task in asyncio.all_tasks(loop):
+                task.cancel()
+            loop.run_until_complete(_until_idle())
+            loop.close()
+
+
+class _NodeLoop(ServerLoop):
+    """Executors take no work once the main thread has ended, but other threads and `atexit` functions still write."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._reserved = reserve_executor(self)
+
+    def run_in_executor(self, executor: Executor | None, func: Callable[[*_Ts], _T], *args: *_Ts) -> asyncio.Future[_T]:
+        try:
+            return super().run_in_executor(executor, func, *args)
+        except RuntimeError:
+            future: asyncio.Future[_T] = self.create_future()
+            try:
+                future.set_result(func(*args))
+            except Exception as error:
+                future.set_exception(error)
+            return future
+
+
+async def _until_idle() -> None:
+    await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+
+
+def name_in(directory: str, settings: Settings, record: Record | None) -> str:
+    """Return the node's name. Raises InvalidArgument if the directory is that of another member of a group."""
+    if record is not None and settings.me not in (None, record.name) and len(record.members) > 1:
+        raise InvalidArgument(f"this directory belongs to node {record.name}, not to {settings.me}", path=directory,
+                              advice=f"me={record.name!r}, or an empty directory")
+    return settings.me or (DEFAULT_NAME if record is None else record.name)
+
+
+def claim(directory: str, settings: Settings) -> Record:
+    """Store the name, address and settings under which the lock's holder serves the directory."""
+    before = read_record(directory)
+    members = {} if before is None else dict(before.members)
+    address = settings.address or (None if before is None else before.address)
+    if address is None or (settings.address is None and len(members) < 2 and not _is_free(address)):
+        address = _free_address()
+    settings.bind_address(address)
+    if before is not None and before.address in members:
+        members[address] = members.pop(before.address)
+    record = Record(name_in(directory, settings, before), address, json.loads(json.dumps(settings.to_json())), members)
+    if record != before:
+        try:
+            write_record(directory, record)
+        except NoSpace:
+            if before is None or before.address != address:
+                raise
+    return record
+
+
+def _is_free(address: str) -> bool:
+    host, port = split_address(address)
+    try:
+        with socket.create_server((host, port)), socket.create_server((host, port + 1)):
+            return True
+    except (OSError, OverflowError):
+        return False
+
+
+def _free_address() -> str:
+    """Return an address of the loopback whose port and the next one are free."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            address = f"127.0.0.1:{probe.getsockname()[1]}"
+        if _is_free(address):
+            return address

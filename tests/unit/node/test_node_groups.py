@@ -1,0 +1,231 @@
+"""Groups of nodes heal, grow, shrink and move by themselves, and a lost majority has one command."""
+from __future__ import annotations
+
+import logging
+import shutil
+
+import pytest
+from support.commands import refusal, run_ours, succeeds
+from support.servers.nodes import SCHEMA, nodes, run_as_printed  # noqa: F401
+from support.waiting import WAIT_S, wait_until
+
+from kudu_servers import Node
+from kudu_storage.errors import InvalidArgument, Timeout
+
+
+def test_a_healthy_start_and_restart_log_no_warning(nodes, caplog):
+    for _ in range(2):
+        caplog.clear()
+        nodes.found()
+        status = nodes["b"].status()
+        assert (status.members, status.failures_survived, status.problems) == (nodes.peers("abc"), 1, ())
+        assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
+        assert "survives 1 further failure" in succeeds("node", "status", str(nodes.directory / "a"))
+        nodes.stop(*"abc")
+
+
+def test_each_node_in_turn_refills_an_empty_directory(nodes):
+    nodes.found()
+    for key, (name, other) in enumerate(["ab", "bc", "ca"], 3):
+        nodes.wipe(name)
+        nodes[other].table("t").insert((key, "meanwhile"))
+        status = nodes[other].status()
+        assert status.failures_survived == 0 and status.problems[0].startswith(f"Node {name} does not respond")
+        nodes.start(name)
+        assert nodes.keys_on(name) == list(range(key + 1))
+        assert nodes[name].status().failures_survived == 1
+    wait_until(lambda: run_ours("cluster", "ksck", nodes["a"].masters).returncode == 0, "a content ksck")
+
+
+def test_a_directory_that_is_deleted_under_a_running_node_is_refilled(nodes):
+    nodes.found()
+    (nodes.directory / "b").rename(nodes.directory / "deleted")
+    wait_until((nodes.directory / "b/tserver/instance").exists)
+    assert nodes.keys_on("b") == [0, 1, 2]
+
+
+def test_a_table_is_created_while_a_node_is_down(nodes):
+    nodes.found()
+    nodes.stop(*"abc")
+    nodes.start("a"), nodes.start("b")
+    nodes["a"].table("new", create=SCHEMA, timeout=WAIT_S).insert((1, "one"))
+    nodes.start("c").ready(WAIT_S)
+    assert nodes["c"].table("new")._local.get(1) == (1, "one")
+    assert nodes["c"].table("new").num_replicas == 3
+
+
+def test_a_group_grows_from_one_to_five_and_shrinks_to_another_one(nodes):
+    nodes["a"] = Node.open(nodes.directory / "a", me="a")
+    nodes.addresses["a"] = nodes["a"].address
+    table = nodes["a"].table("t", create=SCHEMA)
+    for count, name in enumerate("bcde", 2):
+        table.insert((count, "growing"))
+        nodes["a"].add(name, nodes.start(name, "a" + name).address)
+        assert nodes[name].table("t").num_replicas == count
+    assert nodes.healthy_status("e").failures_survived == 2
+    nodes.stop("c")
+    for name in "cadb":
+        nodes["b"].remove(name)
+        nodes["b"].table("t").upsert((0, name))
+    nodes.stop(*"abd")
+    assert nodes.healthy_status("e").members == nodes.peers("e")
+    assert nodes.keys_on("e") == [0, 2, 3, 4, 5]
+    wait_until(lambda: run_ours("cluster", "ksck", nodes["e"].masters).returncode == 0, "a content ksck")
+
+
+def test_a_new_node_joins_only_by_the_command_that_it_names(nodes):
+    nodes.found("a")
+    nodes.start("b", "ab")
+    problem = nodes.problem("b", "To add it")
+    assert list(nodes["a"].status().members) == ["a"]
+    assert run_as_printed(problem) == "Node b is a member, and has caught up.\n"
+    assert nodes.keys_on("b") == [0, 1, 2]
+
+
+def test_the_stored_membership_wins_over_outdated_peers(nodes):
+    nodes.found()
+    nodes["a"].add("d", nodes.start("d", "ad").address)
+    nodes["a"].remove("c")
+    nodes.wipe("c")
+    nodes.start("c")
+    nodes.problem("c", "To add it")
+    nodes.wipe("c")
+    nodes.start("c", "c").table("other", create=SCHEMA, timeout=WAIT_S)     # Another group is at the old address.
+    nodes.stop("b")
+    nodes.wipe("a")
+    nodes.start("a"), nodes.start("b")
+    assert nodes.keys_on("a") == [0, 1, 2]
+    status = nodes["b"].status()
+    assert status.members == nodes.peers("abd") and "Node c in peers belongs to another group" in str(status)
+
+
+def test_an_emptied_first_node_founds_no_second_group(nodes):
+    nodes.found("a")
+    for name in "bc":
+        nodes["a"].add(name, nodes.start(name).address)
+    nodes.wipe("a")
+    nodes.start("a", "a")
+    assert nodes.keys_on("a") == [0, 1, 2]
+
+
+def test_a_removed_node_is_added_again_with_its_files(nodes):
+    table = nodes.found()
+    nodes["a"].remove("c")
+    table.insert((3, "without c"))
+    assert nodes["c"].table("t").get(3, consistency="local") == (3, "without c")
+    run_as_printed(nodes.problem("c", "To add it"))
+    assert nodes.keys_on("c") == [0, 1, 2, 3]
+
+
+def test_changes_that_cannot_work_are_refused(nodes):
+    nodes.found()
+    node, unused = nodes["a"], nodes.peers("d")["d"]
+    with pytest.raises(InvalidArgument, match="first start it"):
+        node.add("d", unused)
+    nodes.start("d", "ad")
+    with pytest.raises(InvalidArgument, match="is called d, not e"):
+        node.add("e", unused)
+    with pytest.raises(InvalidArgument, match="has a node b at"):
+        node.add("b", unused)
+    with pytest.raises(InvalidArgument, match="has no node 'd'"):
+        node.remove("d")
+    nodes.stop("c")
+    with pytest.raises(InvalidArgument, match="would have no majority; try: first start or remove c"):
+        node.remove("b")
+    with pytest.raises(InvalidArgument, match="belongs to node c"):
+        Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc"))
+
+
+@pytest.mark.parametrize("moved", ["b", "abc"])
+def test_nodes_change_their_addresses(nodes, moved):
+    nodes.found()
+    nodes.stop(*moved)
+    for name in moved:
+        del nodes.addresses[name]
+    for name in moved:
+        nodes.start(name)
+    nodes.settle()
+    assert nodes.healthy_status("a").members == nodes.peers("abc")
+    nodes.stop("c")
+    nodes["a"].table("t").insert((3, "moved"))
+    assert nodes.keys_on("b") == [0, 1, 2, 3]
+
+
+def test_a_copy_of_a_running_node_stays_out(nodes):
+    table, peers = nodes.found(), nodes.peers("abc")
+    nodes.stop("b")
+    shutil.copytree(nodes.directory / "b", nodes.directory / "copy")
+    nodes.start("b").ready(WAIT_S)
+    with Node.open(nodes.directory / "copy", me="b", peers={**peers, "b": nodes.peers("x")["x"]}) as copy:
+        wait_until(lambda: "its directory is a copy" in str(copy.status()))
+        with pytest.raises(Timeout):
+            copy.ready(0.5)
+        table.insert((3, "original"))
+        assert nodes.healthy_status("a").members == peers
+
+
+@pytest.mark.parametrize("lost", ["master", "tserver", "kudu-storage.node"])
+def test_a_node_heals_the_loss_of_a_part_of_its_directory(nodes, lost):
+    nodes.found()
+    nodes.stop("b")
+    (nodes.directory / "b" / lost).rename(nodes.directory / "lost")
+    nodes.start("b")
+    assert nodes.keys_on("b") == [0, 1, 2]
+
+
+def test_a_single_node_rebuilds_its_catalog_after_the_command_that_it_names(nodes):
+    nodes.found("a")
+    nodes.stop("a")
+    (nodes.directory / "a/master/instance").write_bytes(b"corrupt")
+    with pytest.raises(ValueError, match="rebuilds its catalog") as raised:
+        nodes.start("a", "a")
+    run_as_printed(str(raised.value))
+    nodes.start("a", "a")
+    assert nodes.keys_on("a") == [0, 1, 2]
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_lost_majority_is_recovered_and_the_lost_nodes_refill(nodes, is_running):
+    nodes.found()
+    directory = str(nodes.directory / "a")
+    assert "has not lost its majority" in refusal("node", "recover", directory)
+    nodes.stop("a")
+    nodes["b"].table("t").insert((50, "only b and c have this"))
+    nodes.stop("b")
+    nodes.wipe("c")
+    nodes.start("a")
+    problem = nodes.problem("a", "Too few nodes")
+    assert succeeds("node", "recover", directory, "--dry_run", "--timeout=1").endswith("Nothing was changed.\n")
+    if not is_running:
+        nodes.stop("a")
+    assert "are lost, even if they were acknowledged" in run_as_printed(problem)
+    if not is_running:
+        nodes.start("a")
+    nodes["a"].table("t").insert((3, "recovered"))
+    nodes.start("b"), nodes.start("c")
+    assert nodes.keys_on("b") == nodes.keys_on("c") == [0, 1, 2, 3]
+    assert nodes.healthy_status("a").failures_survived == 1
+    assert (nodes.directory / "b/set-aside/node/1/tserver/instance").exists()
+
+
+def test_two_of_five_recover_from_the_newer_log(nodes):
+    nodes.found("abcde")
+    nodes.stop("a")
+    nodes["b"].table("t").insert((3, "a lacks this"))
+    nodes["b"].ready(WAIT_S)
+    nodes.wipe(*"cde")
+    for name in "acde":
+        nodes.start(name, "abcde")
+    run_as_printed(nodes.problem("a", "Too few nodes"))
+    assert [nodes.keys_on(name) for name in "ae"] == [[0, 1, 2, 3]] * 2
+
+
+def test_another_process_takes_over_when_the_serving_one_closes(nodes):
+    nodes.found("a")
+    with Node.open(nodes.directory / "a") as guest:
+        table = guest.table("t")
+        nodes.stop("a")
+        table.insert((3, "taken over"))
+        guest.ready(WAIT_S)
+        assert table._local.get(3) == (3, "taken over")
+    assert "no process serves its directory" in run_ours("node", "status", str(nodes.directory / "a")).stdout
