@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import sys
+from typing import TYPE_CHECKING
 
 import click
 
@@ -9,6 +10,9 @@ from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import require_log_key
 from kudu_storage.cli.roots import find_roots, with_roots
 from kudu_storage.cli.units import Bytes
+
+if TYPE_CHECKING:
+    from kudu_storage.fs.roots import ServerRoots
 
 
 @click.command(cls=FlagCommand)
@@ -18,9 +22,18 @@ from kudu_storage.cli.units import Bytes
 def scrub(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, rate: int | None) -> None:
     """Read all segments, blocks, snapshots and metadata in DIR from the disk, and verify their checksums.
 
-    DIR holds a log, embedded tablets, a Raft replica or a server. This command changes nothing. The exit code is 0 only
-    if everything was read and is intact, and 1 if a file is corrupt, missing or unreadable.
+    DIR holds a log, embedded tablets, a Raft replica, a server or a node. This command changes nothing. The exit code
+    is 0 only if everything was read and is intact, and 1 if a file is corrupt, missing or unreadable.
     """
+    from kudu_storage.fs.node_directory import node_roots
+
+    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
+    servers = [find_roots(str(root), "", fs_data_dirs, fs_metadata_dir) for root in node_roots(roots.wal_root)]
+    sys.exit(1 if sum(_scrub(one, rate, bool(fs_data_dirs or fs_metadata_dir)) for one in servers or [roots]) else 0)
+
+
+def _scrub(roots: ServerRoots, rate: int | None, has_other_roots: bool) -> int:
+    """Return the number of problems."""
     from consensus.replica.scrub import snapshot_items
     from consensus.replica.snapshots import snapshot_path
     from kudu_storage.common.limits import MIB
@@ -31,12 +44,11 @@ def scrub(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
     from kudu_storage.wal.missing_log import is_log, no_log
     from kudu_storage.wal.way_out import archives_of, is_embedded, repair_command
 
-    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     root = roots.wal_root
     if not any(is_dir(root / name) for name in (WALS, CONSENSUS_META, TABLET_META)):
         if not is_dir(root) or not is_log(root):
             raise no_log(root, f"the directory that holds {WALS}")
-        if fs_data_dirs or fs_metadata_dir:
+        if has_other_roots:
             raise click.UsageError("--fs_data_dirs and --fs_metadata_dir do not apply to the directory of a log")
         require_log_key(root)
         run, what = OfflineScrub([str(root)], rate, click.echo), "the log"
@@ -59,4 +71,4 @@ def scrub(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
     if run.problem_count and is_embedded(root):
         click.echo(f"Once no program has it open, {repair_command(roots, sources=archives_of(roots))} repairs it, or "
                    "says what would be lost.", err=True)
-    sys.exit(1 if run.problem_count else 0)
+    return run.problem_count

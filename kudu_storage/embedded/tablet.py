@@ -33,6 +33,7 @@ from kudu_storage.embedded.backends.options import (
     given_options,
     scrub_options,
 )
+from kudu_storage.embedded.backends.stopped_node import check_not_a_node, replica_in_node
 from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import check_same, choose, find, wanted_schema
 from kudu_storage.embedded.repair import advising
@@ -48,6 +49,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
+from kudu_storage.fs.node_directory import node_roots
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
@@ -172,6 +174,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         check_options(options, schema)
         history_seconds = None if history_seconds is None else checked_history_seconds(history_seconds)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
+        check_not_a_node(roots.wal_root)
         check_shared(shared, read_only=False, disk=disk, timeout=timeout)
         if shared:
             from kudu_storage.embedded.shared.backend import open_shared  # Other tablets start faster without it.
@@ -201,7 +204,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         Other tablets of the same file system may be open in this process.
 
         Args:
-            path: The WAL root (a server's `--fs_wal_dir`).
+            path: The WAL root (a server's `--fs_wal_dir`). With `read_only`, it may be a stopped node's directory.
             tablet_id: The tablet to open, if there are several.
             create: A schema with which to create the table if it does not exist. If it exists, it must have these
                 columns, although their encodings and compression may differ.
@@ -266,6 +269,10 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         check_types(allow_added_columns=(allow_added_columns, bool))
         if allow_added_columns and schema is None:
             raise InvalidArgument("allow_added_columns has no effect without create", advice="create=schema")
+        if not read_only:
+            check_not_a_node(roots.wal_root)
+        elif node_roots(roots.wal_root):
+            roots, tablet_id = replica_in_node(roots, tablet_id, table_name)
         with advising(roots, table_name, provider := provider_of(options.get("key"))):
             roots.unlock(provider)
             if not read_only:

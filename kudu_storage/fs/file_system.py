@@ -71,7 +71,7 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
         raise InvalidArgument(f"unknown block manager type {block_manager!r}", advice=f"{LOG} or {FILE}")
     instance = Instance(_server_uuid(uuid), _stamp(), key)
     disk = Disk() if disk is None else disk
-    with _alone_below(roots.wal_root.parent):
+    with alone_below(roots.wal_root.parent):
         taken = [str(root) for root in all_roots(roots) if exists(root) and (not is_dir(root) or contents(root))]
         if taken:
             is_new_disk = os.path.isdir(taken[0]) and contents(Path(taken[0])) == ["lost+found"]
@@ -119,7 +119,7 @@ def _clear(root: Path, disk: Disk) -> None:
 
 
 @contextlib.contextmanager
-def _alone_below(directory: Path) -> Iterator[None]:
+def alone_below(directory: Path) -> Iterator[None]:
     """Wait for and exclude other threads and processes that format there: one that failed would remove the other's
     files.
     """

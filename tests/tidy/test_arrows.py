@@ -58,6 +58,7 @@ ARROWS = {
         "tserver": "security tablet_copy tablet_replica base tablet_manager pages",
         "master": "security tablet_copy tablet_replica base tablet_manager pages",
         "local": "base master tserver",
+        "node": "base master",
         "commands": "tablet_copy base tablet_manager tserver master local",
     },
 }
@@ -176,6 +177,7 @@ def test_consensus_imports_only_storage_and_rpc() -> None:
 def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
     require_none((module, name) for module, name in imports_within("kudu_servers")
                  if place_of(name) in {("kudu_storage", "embedded"), ("consensus", "replica")}
+                 and module != "kudu_servers.node.adoption"
                  and module not in {f"kudu_servers.commands.{name}"
                                     for name in ("raft_group", "raft_recover", "raft_survivor", "raft_trail", "scrub")})
 

@@ -190,6 +190,8 @@ MOUNT_POINTS: Final = _kind(_ROOT, "mount-points", _E.RECORD, _L.OWNER,
                             "A server takes a data directory whose disk is not mounted for a replaced one.")
 DUPLICATE_UUID: Final = _kind(_ROOT, "duplicate-uuid", _E.RECORD, _L.OWNER,
                               "A copy of a server can start again, until the master notices it.")
+ADOPTION: Final = _kind(_ROOT, "kudu-storage.adoption", _E.NONE, _L.OWNER,
+                        "An interrupted conversion of a tablet into a node cannot be finished.")
 LOAD_MARKER: Final = _kind(_ROOT, "*.loading", _E.NONE, _L.OWNER, _FORMER_MARKER)
 REPAIR_SIGNAL: Final = _kind(_ROOT, "*.repair", _E.NONE, _L.NOTHING,
                              "An operator creates it to have a Raft replica replace its bad files by the leader's.")

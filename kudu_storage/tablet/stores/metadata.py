@@ -130,7 +130,7 @@ def apply_change(message: pb.TabletSuperBlockPB, change: SuperblockChange) -> pb
         changed.last_durable_mrs_id = change.durable_mrs_id
     record_transactions(changed, change.transactions, is_flushed=change.durable_mrs_id is not None)
     if change.schema is not None:
-        _set_schema(changed, change.schema)
+        apply_schema_change(changed, change.schema)
     if change.auto_counter:
         store_counter(changed, change.auto_counter)
     if change.data_dirs:
@@ -162,7 +162,7 @@ def record_transactions(message: pb.TabletSuperBlockPB, outcomes: Mapping[int, p
             state.flushed_committed_mrs = True
 
 
-def _set_schema(changed: pb.TabletSuperBlockPB, change: SchemaChange) -> None:
+def apply_schema_change(changed: pb.TabletSuperBlockPB, change: SchemaChange) -> None:
     if change.version <= changed.schema_version:
         raise InvalidArgument(f"schema version {change.version} is not above {changed.schema_version}")
     set_schema(changed, change.schema, change.version)
