@@ -170,7 +170,9 @@ def _settle(roots: ServerRoots, tablets: list[Superblock], table_name: str | Non
     for one in tablets:
         with Tablet.open(roots.wal_root, one.tablet_id, maintenance="manual", disk=disk) as tablet:
             if table_name is not None and table_name != tablet.table_name and len(tablets) == 1:
-                tablet.new_table_alterer().rename(table_name).alter()
+                alterer = tablet.new_table_alterer()
+                alterer.rename(table_name)
+                alterer.alter()
 
 
 def _move(top: Path, root: Path, disk: Disk) -> None:

@@ -72,11 +72,11 @@ def catalog_of(roots: ServerRoots, blocks: BlockManager) -> Rebuilt:
         raise Unsupported("the replicas do not show which tables there are. " + " ".join(doubts),
                           path=str(roots.wal_root),
                           advice="run a tablet server on this directory, and `kudu-storage master unsafe_rebuild`")
-    for one in replicas:        # The newest configuration comes last.
-        if one.tablet_id in rebuilt.tablets:
-            table = rebuilt.tables[one.table_id]
-            table.extra_config.CopyFrom(one.extra_config)
-            table.next_column_id = max(table.next_column_id, extras_of(one).next_column_id)
+    for replica in replicas:        # The newest configuration comes last.
+        if replica.tablet_id in rebuilt.tablets:
+            table = rebuilt.tables[replica.table_id]
+            table.extra_config.CopyFrom(replica.extra_config)
+            table.next_column_id = max(table.next_column_id, extras_of(replica).next_column_id)
     return rebuilt
 
 

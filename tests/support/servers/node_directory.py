@@ -1,12 +1,12 @@
 """A master and tablet servers in this process, on directories that are laid out as those of nodes."""
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from kudu_storage.client.cluster.deadlines import Deadline
 from support.waiting import until
 
 from kudu_servers import Master, TabletServer
 from kudu_storage.admin.alterations import set_properties
 from kudu_storage.client import aio
+from kudu_storage.client.cluster.deadlines import Deadline
 
 _FLAGS = {"rpc_bind_addresses": "127.0.0.1:0", "webserver_enabled": False}
 

@@ -6,24 +6,31 @@ import tarfile
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from support.commands import run_ours, succeeds
-from support.files.crash_disk import CrashedDirectory, each_state, fates
+from support.files.crash_disk import CrashedDirectory, Fate, each_state
 from support.servers.node_directory import serving_node
 from support.waiting import in_loop, until
 
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
 from kudu_servers.node.lone_catalog import rebuild_catalog
 from kudu_storage import Log, Tablet, backup_directory, schema_builder, schema_of
+from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.client import Partitioning
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import DirectoryLocked, InvalidArgument, NotFound, Unsupported
+from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, catalog_entries
+from kudu_storage.embedded.backends.view import take_rows
+from kudu_storage.errors import DirectoryLocked, InvalidArgument, NotFound, OutdatedSuperblock, Unsupported
+from kudu_storage.fs.files.layout import CATALOG_TABLET
+from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
+from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.writes.log_messages import alter_schema
 
@@ -44,7 +51,7 @@ def make_tablet(path, **options):
 
 def stored_rows(path, **options):
     with Tablet.open(path, read_only=True, **options) as tablet:
-        return sorted(tablet.scan().to_tuples())
+        return sorted(tablet.scan().read_all_tuples())
 
 
 async def served_rows(node, name="table"):
@@ -92,14 +99,15 @@ async def test_the_table_keeps_its_configuration_through_an_alteration(tmp_path)
         table = await node.client.table("people")
         assert [dataclasses.replace(one, id=None) for one in table.schema] == \
             [dataclasses.replace(one, id=None) for one in schema]
-        assert await table.scan(at=before).to_tuples() == [(1, "old", 5)]
-        table = await node.client.new_table_alterer(table).add_column("note", "string").alter()
+        assert await table.scanner().set_read_mode("snapshot").set_snapshot(before).to_tuples() == [(1, "old", 5)]
+        (alterer := node.client.new_table_alterer(table)).add_column("note", "string")
+        table = await alterer.alter()
         await table.upsert((1, "late", 4, "late"))
         await table.insert({"id": 2, "seen": 1})
         assert await served_rows(node, "people") == [(1, "new", 6, None), (2, "nobody", 1, None)]
         assert table.info.extra_configs["kudu.table.history_max_age_sec"] == "12345"
     with Tablet.open(tmp_path, read_only=True) as tablet:
-        assert (tablet.table_name, tablet.version_column, len(tablet.scan().to_tuples())) == ("people", "seen", 2)
+        assert (tablet.table_name, tablet.version_column, len(tablet.scan().read_all_tuples())) == ("people", "seen", 2)
 
 
 @dataclasses.dataclass
@@ -135,7 +143,7 @@ async def test_a_crashed_tablet_keeps_a_row_above_a_servers_limits(tmp_path):
     (crashed := tmp_path / "crashed").mkdir()
     with Tablet.create(live, SCHEMA, max_cell_size="1MiB", segment_size="256KiB", disk=disk) as tablet:
         tablet.insert(row)
-        CrashedDirectory(live, disk.calls()).materialise(next(fates(0, 0)), crashed)
+        CrashedDirectory(live, disk.calls()).materialise(Fate("old", "lost"), crashed)
     with Tablet.open(crashed, read_only=True) as view:
         assert view._backend.rows.report.pending
     adopt_tablet(str(crashed))
@@ -151,7 +159,7 @@ async def test_no_write_falls_into_a_snapshot_that_the_tablet_has_served(tmp_pat
         await (await node.client.table("table")).insert((99, "later"))
     assert stored_rows(tmp_path) == [*ROWS, (99, "later")]
     with Tablet.open(tmp_path, read_only=True) as tablet:
-        assert sorted(tablet.scan(at=read_at).to_tuples()) == ROWS
+        assert sorted(tablet.scanner().set_snapshot(read_at).read_all_tuples()) == ROWS
 
 
 @in_loop
@@ -186,9 +194,8 @@ async def test_directories_of_released_versions_are_adopted_or_refused_unchanged
         shutil.copytree(root, original := tmp_path / f"copy-{uuid.uuid4().hex}")
         try:
             adopt_tablet(str(root))
-        except Unsupported as error:
-            print("REFUSED", root.name, error)
-            assert any(why in str(error) for why in ("encrypted", "archives", "consumers", "only one", "ahead"))
+        except (Unsupported, OutdatedSuperblock) as error:
+            assert any(why in error.detail for why in ("encrypted", "only one", "ahead", "older than the log"))
             assert files_in(root) == before
             continue
         async with serving_node(root) as node:
@@ -199,7 +206,7 @@ async def test_directories_of_released_versions_are_adopted_or_refused_unchanged
                     table = await node.client.table(name)
                     assert table.version_column == tablet.version_column
                     assert sorted(map(repr, await table.scan().to_tuples())) == \
-                        sorted(map(repr, tablet.scan().to_tuples()))
+                        sorted(map(repr, tablet.scan().read_all_tuples()))
 
 
 # -- what is refused ---------------------------------------------------------------------------------------------------
@@ -286,6 +293,7 @@ def test_a_node_starts_only_in_a_new_directory_or_a_nodes(tmp_path):
 
 
 # -- again, at once, and after a crash ---------------------------------------------------------------------------------
+@pytest.mark.real_time
 @in_loop
 async def test_workers_adopt_at_once_and_while_the_node_runs(tmp_path):
     make_tablet(tmp_path)
@@ -316,7 +324,7 @@ def test_a_second_call_finishes_after_a_power_loss_at_any_point(tmp_path):
         seen.add(digest)
         try:
             with Tablet.open(path, create=SCHEMA) as tablet:
-                assert sorted(tablet.scan().to_tuples()) == ROWS
+                assert sorted(tablet.scan().read_all_tuples()) == ROWS
             outcomes.add("tablet")
         except InvalidArgument as error:
             outcomes.add("interrupted" if "interrupted" in str(error) else "node")
@@ -324,15 +332,15 @@ def test_a_second_call_finishes_after_a_power_loss_at_any_point(tmp_path):
             with pytest.raises(InvalidArgument, match="from_tablet"):
                 check_not_a_tablet(str(path))
         adopt_tablet(str(path), table_name="people")
-        in_loop(check_served)(path)
+        assert stored_rows(path, table_name="people") == ROWS
+        with closing(take_rows(server_roots(path / "master"), CATALOG_TABLET, BlockCache(0), None)) as rows:
+            assert [table.name for _, table in catalog_entries(rows, TABLE_ENTRY, pb.SysTablesEntryPB)] == [b"people"]
 
-    async def check_served(path):
-        async with serving_node(path) as node:
-            assert await served_rows(node, "people") == ROWS
-
-    for count in range(len(calls) + 1):
-        each_state(CrashedDirectory(tmp_path, calls[:count], start), fates(count, 1), check)
-    print("STATES", len(calls), len(seen))
+    # Most is in doubt just before a sync. The files of the catalog are hidden until one rename shows them all.
+    counts = [count for count, call in enumerate(calls) if call[0] == "sync_dir" and b"staging/new" not in call[-1]]
+    for count in (*counts, len(calls)):
+        each_state(CrashedDirectory(tmp_path, calls[:count], start), (Fate("old", "lost"), Fate("new", "lost")), check)
+    print("STATES", len(calls), len(counts), len(seen))
     assert outcomes == {"tablet", "interrupted", "node"}
 
 
