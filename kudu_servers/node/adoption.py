@@ -34,7 +34,7 @@ from kudu_storage.fs.files.layout import (
     TABLET_META,
     WALS,
 )
-from kudu_storage.fs.files.presence import exists, is_dir
+from kudu_storage.fs.files.presence import exists, is_dir, is_symlink
 from kudu_storage.fs.node_directory import check_not_being_adopted, node_roots
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.ownership import check_owner
@@ -89,7 +89,7 @@ def adopt_tablet(directory: str, *, table_name: str | None = None, disk: Disk | 
         raise NotFound("no such directory", path=str(top), advice="Node.open() to start a node without a tablet")
     with disk_errors("cannot convert the directory", str(top)), alone_below(top):
         if not exists(marker):
-            if node_roots(top):
+            if node_roots(top) or exists(kinds.NODE.path(top)):
                 return
             _settle(roots, _adoptable(roots, table_name), table_name, disk)
             with locked(roots):
@@ -113,7 +113,7 @@ def _adoptable(roots: ServerRoots, table_name: str | None) -> list[Superblock]:
     if server_instance(roots).key is not None:
         raise Unsupported("the tablet is encrypted, and a node has no encryption at rest", path=str(top),
                           advice=f"{_COPY_ROWS}; or run a cluster with --encrypt_data_at_rest")
-    if any(not is_dir(path) or path.is_symlink() or path.is_mount() for path in map(top.joinpath, _DIRECTORIES)) \
+    if any(not is_dir(one) or is_symlink(one) or os.path.ismount(one) for one in map(top.joinpath, _DIRECTORIES)) \
             or len(read_directory_instance(Path(kinds.DATA_INSTANCE.path(top))).dir_set.all_uuids) > 1:
         raise Unsupported("not all of the tablet's files are in this directory, and a node has only one", path=str(top),
                           advice="kudu_storage.backup_directory() to copy them into one, and convert that")

@@ -20,6 +20,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import contents, server_instance, superblock_paths
 from kudu_storage.fs.files.layout import CONSENSUS_META, NODE_MASTER, NODE_TSERVER, TabletFiles
 from kudu_storage.fs.files.permissions import Permissions
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.staged_directory import StagedDirectory
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
@@ -53,7 +54,7 @@ def rebuild_catalog(directory: str, *, disk: Disk | None = None) -> None:
         staged.begin(Permissions.of(tserver.wal_root))
         with ThreadPoolExecutor(1) as thread:       # It runs an event loop, and so may the caller's thread.
             thread.submit(create_catalog, server_roots(staged.new), rebuilt, disk=disk).result()
-        staged.publish(replace=master.exists())
+        staged.publish(replace=exists(master))
 
 
 def catalog_of(roots: ServerRoots, blocks: BlockManager) -> Rebuilt:

@@ -6,7 +6,6 @@ import tarfile
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -18,19 +17,13 @@ from support.waiting import in_loop, until
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
 from kudu_servers.node.lone_catalog import rebuild_catalog
 from kudu_storage import Log, Tablet, backup_directory, schema_builder, schema_of
-from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.client import Partitioning
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, catalog_entries
-from kudu_storage.embedded.backends.view import take_rows
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, NotFound, OutdatedSuperblock, Unsupported
-from kudu_storage.fs.files.layout import CATALOG_TABLET
-from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
-from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.writes.log_messages import alter_schema
 
@@ -289,7 +282,11 @@ def test_a_node_starts_only_in_a_new_directory_or_a_nodes(tmp_path):
     adopt_tablet(str(path))
     for lost in ("master", "tserver"):
         check_not_a_tablet(str(path))
+        adopt_tablet(str(path))
         shutil.rmtree(path / lost)
+    (path / "kudu-storage.node").touch()
+    check_not_a_tablet(str(path))
+    adopt_tablet(str(path))
 
 
 # -- again, at once, and after a crash ---------------------------------------------------------------------------------
@@ -333,14 +330,16 @@ def test_a_second_call_finishes_after_a_power_loss_at_any_point(tmp_path):
                 check_not_a_tablet(str(path))
         adopt_tablet(str(path), table_name="people")
         assert stored_rows(path, table_name="people") == ROWS
-        with closing(take_rows(server_roots(path / "master"), CATALOG_TABLET, BlockCache(0), None)) as rows:
-            assert [table.name for _, table in catalog_entries(rows, TABLE_ENTRY, pb.SysTablesEntryPB)] == [b"people"]
+        in_loop(check_served)(path)
+
+    async def check_served(path):
+        async with serving_node(path) as node:
+            assert await served_rows(node, "people") == ROWS
 
     # Most is in doubt just before a sync. The files of the catalog are hidden until one rename shows them all.
     counts = [count for count, call in enumerate(calls) if call[0] == "sync_dir" and b"staging/new" not in call[-1]]
     for count in (*counts, len(calls)):
         each_state(CrashedDirectory(tmp_path, calls[:count], start), (Fate("old", "lost"), Fate("new", "lost")), check)
-    print("STATES", len(calls), len(counts), len(seen))
     assert outcomes == {"tablet", "interrupted", "node"}
 
 
@@ -378,10 +377,12 @@ async def test_a_stopped_nodes_tables_open_read_only(tmp_path):
     shutil.copytree(path / "tserver", tmp_path / "before")
     async with serving_node(path) as node:
         await node.client.delete_table("dropped")
+        await until(lambda: len(list((path / "tserver/tablet-meta").glob("?" * 32))) == 4)
         await node.client.soft_delete_table("soft", 3600)
         for row in ROWS[1:]:
             await (await node.client.table("people")).insert(row)
-    assert stored_rows(path, table_name="people") == ROWS
+        shutil.copytree(path / "tserver", tmp_path / "killed/tserver", ignore=shutil.ignore_patterns("*.kudutmp*"))
+    assert stored_rows(path, table_name="people") == stored_rows(tmp_path / "killed", table_name="people") == ROWS
     for options in ({}, {"create": SCHEMA}, {"create": SCHEMA, "shared": True}):
         with pytest.raises(InvalidArgument, match="belongs to a node"):
             Tablet.open(path, table_name="people", **options)
