@@ -54,6 +54,7 @@ nav:
   - quickstart.md
   - Embed a log or a table: [log.md, embedding.md, objects.md, shared.md, web_servers.md, conditional_writes.md, protocols.md]
   - Back up and rebuild: [recovery.md, scrub.md, replay.md, commands.md]
+  - Replicate a table: [node.md]
   - Replicate a state machine: [replica.md, replica_on_disk.md, replica_operations.md, rpc.md]
   - Run a cluster: [cluster.md, operations.md, restarts.md, monitoring.md, backup.md, repair.md]
   - Use tables: [client.md, lookups.md, deleting.md, changes.md, row_files.md, sql.md, sql_writes.md, sql_tables.md, sql_command.md,
@@ -71,6 +72,7 @@ nav:
       - reference/protocols.md
       - reference/log.md
       - reference/archive.md
+      - reference/node.md
       - reference/replica.md
       - reference/servers.md
       - reference/offline.md
@@ -106,6 +108,7 @@ nav:
       - internals/tserver.md
       - internals/tserver_scans.md
       - internals/master.md
+      - internals/node.md
       - internals/rpc.md
       - internals/client.md
       - internals/cluster.md

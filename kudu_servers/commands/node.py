@@ -1,7 +1,7 @@
 """The `kudu-storage node` commands. Each finds the node's address and certificates in its directory."""
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -31,6 +31,8 @@ def _timeout(default_s: float, text: str = "Time to wait.") -> Callable[[Callabl
 @click.option("--insecure", is_flag=True, default=None, help="Allow listening beyond the loopback without TLS.")
 @click.option("--memory_limit", type=Bytes(), metavar="SIZE", help="Memory for unflushed rows, caches and scans.")
 @click.option("--web_port", type=int, metavar="PORT", help="Serve pages and metrics on this port and the next.")
+@click.option("--flags", metavar="NAME=VALUE", multiple=True,
+              help="A further flag of the two servers. It can be repeated.")
 @with_tls
 def run(directory: str, **options: Any) -> None:
     """Serve a node from this process, until SIGTERM or Ctrl-C.
@@ -47,8 +49,8 @@ def run(directory: str, **options: Any) -> None:
     from kudu_servers.node.settings import Settings
 
     options["tls"] = take_tls(options)
-    if options["peers"] is not None:
-        options["peers"] = dict(map(_peer_of, options["peers"].split(",")))
+    options["peers"] = _by_name("--peers", "a=db-1:7050", options["peers"].split(",")) if options["peers"] else None
+    options["flags"] = _by_name("--flags", "max_cell_size_bytes=1048576", options["flags"]) or None
     given = {name: value for name, value in options.items() if value is not None}
     record = read_record(directory)
     if record is None and "me" not in given:        # A group of one would hide that the disk is empty.
@@ -64,11 +66,11 @@ def run(directory: str, **options: Any) -> None:
         home.close()
 
 
-def _peer_of(text: str) -> tuple[str, str]:
-    name, has_name, address = text.strip().partition("=")
-    if not has_name:
-        raise click.UsageError(f"--peers needs a name and an address, as in a=db-1:7050, not {text!r}")
-    return name, address
+def _by_name(option: str, example: str, items: Sequence[str]) -> dict[str, str]:
+    for item in items:
+        if "=" not in item:
+            raise click.UsageError(f"{option} needs a name and a value, as in {example}, not {item!r}")
+    return dict(item.strip().split("=", 1) for item in items)
 
 
 @click.command("status", cls=FlagCommand)

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final
 
@@ -52,6 +51,7 @@ from kudu_servers.tablet_manager.scrub_setup import set_up_scrub
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NewerVersion
@@ -172,7 +172,7 @@ class CatalogManager:
         shared = base.share(_catalog_options(base.flags))
         base.flags.watch(lambda: shared.set_options(_catalog_options(base.flags)))
         parts.callback(shared.close)
-        executor = ThreadPoolExecutor(2, "catalog")
+        executor = LastingExecutor(2, "catalog")
         parts.callback(executor.shutdown, wait=False)
         parts.push_async_callback(self._peers.close)
         self.manager = TabletManager(Host(shared, files, executor, self, self._replica_changed, self._release), found,

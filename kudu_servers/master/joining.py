@@ -135,7 +135,7 @@ class Joining:
     async def reclaim_address(self, addresses: Collection[str], is_own_cluster: Callable[[str], bool]) -> None:
         """Make one attempt to take the place of another UUID at this master's address, if there is one (J4).
 
-        Raises InvalidArgument if a recovery has given this master up (group.G3).
+        Raises InvalidArgument if a recovery has given this master up (master/group.G3).
         """
         survey, me = await take_survey(self._base, self._group, addresses), self._base.uuid.encode()
         leader, own = survey.leader, survey.address_of(me)

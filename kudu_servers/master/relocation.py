@@ -1,9 +1,9 @@
 """Masters at new addresses, with --master_addresses_are_seeds.
 
- R1  A master whose configuration has another address for it may be a copy of one that still runs there. It starts no
+ M1  A master whose configuration has another address for it may be a copy of one that still runs there. It starts no
      election, and does not change that address, while another process with its UUID responds.
- R2  A master that has moved has the leader write its address into the configuration.
- R3  If a majority has moved, there is no leader for that. So each master looks for its peers at the seeds, and calls
+ M2  A master that has moved has the leader write its address into the configuration.
+ M3  If a majority has moved, there is no leader for that. So each master looks for its peers at the seeds, and calls
      them there until the configuration has their addresses.
 May not touch: files. Runs on the event loop.
 """
@@ -66,7 +66,7 @@ class Relocation:
                 await self._ask_for_new_address(survey)
 
     def _note_rival(self, survey: Survey) -> None:
-        """R1."""
+        """M1."""
         me, seqno = self._base.uuid.encode(), self._base.endpoint.instance_seqno
         rival = next((one for one in survey.masters if one.uuid == me and one.instance_seqno != seqno), None)
         trouble = None if rival is None else f"its directory is a copy of that of the master at {rival.address}"
@@ -75,7 +75,7 @@ class Relocation:
         self.trouble = trouble
 
     async def _follow_peers(self, survey: Survey, members: Mapping[str, str]) -> None:
-        """R3. The survey lists the configuration's addresses first, so a peer that responds there has not moved."""
+        """M3. The survey lists the configuration's addresses first, so a peer that responds there has not moved."""
         peers = self._base.endpoint.peers
         found = {uuid: survey.address_of(uuid.encode()) or address for uuid, address in members.items()
                  if address and uuid != self._base.uuid}
@@ -83,7 +83,7 @@ class Relocation:
         peers.announced = {uuid: address for uuid, address in found.items() if address != members[uuid]}
 
     async def _ask_for_new_address(self, survey: Survey) -> None:
-        """R2."""
+        """M2."""
         leader, me = survey.leader, self._base.uuid.encode()
         if leader is not None and leader.config is not None and peer_of(leader.config, me) is not None:
             with contextlib.suppress(RpcError):

@@ -111,7 +111,7 @@ def _adoptable(roots: ServerRoots, table_name: str | None) -> list[Superblock]:
                        advice="the path that Tablet.open() is given, or Node.open() to start a node without a tablet")
     check_owner(roots)
     if server_instance(roots).key is not None:
-        raise Unsupported("the tablet is encrypted, and a node has no encryption at rest", path=str(top),
+        raise Unsupported("the tablet is encrypted, and a node cannot take over its key", path=str(top),
                           advice=f"{_COPY_ROWS}; or run a cluster with --encrypt_data_at_rest")
     if any(not is_dir(one) or is_symlink(one) or os.path.ismount(one) for one in map(top.joinpath, _DIRECTORIES)) \
             or len(read_directory_instance(Path(kinds.DATA_INSTANCE.path(top))).dir_set.all_uuids) > 1:

@@ -1,9 +1,9 @@
 """Keeps a replica of each table on each node. The masters' Raft configuration says which nodes there are.
 
- R1  The replication factor is the number of members, including those that are still being added or refilled.
- R2  A node's tablet server gets replicas only while its master is a voter.
- R3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
- R4  A new table does not wait for a node that is down. It starts on a majority, and then R1 applies.
+ F1  The replication factor is the number of members, including those that are still being added or refilled.
+ F2  A node's tablet server gets replicas only while its master is a voter.
+ F3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
+ F4  A new table does not wait for a node that is down. It starts on a majority, and then F1 applies.
 May not touch: files. Runs on the servers' event loop.
 """
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Replication:
                 for server in self._tservers.by_uuid.values() if _is_node(server) and not server.is_displaced}
 
     def _admits(self, server: TServer) -> bool:
-        return not _is_node(server) or self.members().get(_address(server), False)      # R2
+        return not _is_node(server) or self.members().get(_address(server), False)      # F2
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -72,7 +72,7 @@ class Replication:
             leaving = [tablet for tablet in table.tablets if self._former_member_in(tablet, members)]
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
-            if table.entry.num_replicas != (factor := self._factor(leader, table, len(members))) and not leaving:  # R3
+            if table.entry.num_replicas != (factor := self._factor(leader, table, len(members))) and not leaving:  # F3
                 await self._set_factor(leader, table, factor)
             if table.creating:
                 leader.due.set()
@@ -85,7 +85,7 @@ class Replication:
         if not table.creating:
             return member_count
         is_new = all(tablet.entry.state == TabletState.PREPARING for tablet in table.tablets)
-        if is_new and asyncio.get_running_loop().time() >= self._patient_until:     # R4
+        if is_new and asyncio.get_running_loop().time() >= self._patient_until:     # F4
             return min(member_count, max(majority_size(member_count), len(leader.tasks.candidates())))
         return int(table.entry.num_replicas)
 

@@ -9,8 +9,8 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from concurrent.futures import Executor, Future, InvalidStateError
-from typing import Final, TypeVar, TypeVarTuple
+from concurrent.futures import Future, InvalidStateError
+from typing import Final
 
 from consensus.transport.addresses import split_address
 from kudu_servers.base.event_loop import ServerLoop
@@ -18,12 +18,11 @@ from kudu_servers.node.directory import NodeLock, Record, read_record, write_rec
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.servers import NodeServers
 from kudu_servers.node.settings import DEFAULT_NAME, Settings
-from kudu_storage.background.blocking import reserve_executor
+from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NoSpace
 from kudu_storage.process.process_end import Finalizer
 
-_T = TypeVar("_T")
-_Ts = TypeVarTuple("_Ts")
+_EXECUTOR_THREADS: Final = 16       # They wait for disks, however few cores there are.
 _POLL_S: Final = 0.05
 _RETRY_S: Final = 1.0
 _log = logging.getLogger(__name__)
@@ -90,7 +89,8 @@ class Supervisor:
         self._should_stop.wait(_POLL_S)
 
     def _serve(self, record: Record) -> None:
-        loop = _NodeLoop()
+        loop = ServerLoop()
+        loop.set_default_executor(LastingExecutor(_EXECUTOR_THREADS, "node"))
         servers = NodeServers(self._directory, self._settings, record, self._replicas, self._note_attempt)
         self._end_servers = lambda: loop.call_soon_threadsafe(servers.end)
         try:
@@ -101,25 +101,6 @@ class Supervisor:
                 task.cancel()
             loop.run_until_complete(_until_idle())
             loop.close()
-
-
-class _NodeLoop(ServerLoop):
-    """Executors take no work once the main thread has ended, but other threads and `atexit` functions still write."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._reserved = reserve_executor(self)
-
-    def run_in_executor(self, executor: Executor | None, func: Callable[[*_Ts], _T], *args: *_Ts) -> asyncio.Future[_T]:
-        try:
-            return super().run_in_executor(executor, func, *args)
-        except RuntimeError:
-            future: asyncio.Future[_T] = self.create_future()
-            try:
-                future.set_result(func(*args))
-            except Exception as error:
-                future.set_exception(error)
-            return future
 
 
 async def _until_idle() -> None:

@@ -78,7 +78,7 @@ class NodeTable(_Lookups, Table):
             at: An earlier hybrid time, or a datetime with a time zone.
             timeout: The timeout in seconds.
             linearizable: True is the same as consistency="linearizable".
-            consistency: With "linearizable", the row includes every write that was acknowledged to anybody before the
+            consistency: With "linearizable", the row includes every write that was acknowledged on any node before the
                 call. With "local", it comes from this node's replica, which may lag but has the writes of this
                 process. That needs no RPC in the process that serves the node. The default is that of `Node.table()`.
         """

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,6 +26,7 @@ from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
 from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
 from kudu_storage.background.blocking import in_thread, wrap_future
+from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
@@ -160,7 +161,7 @@ class DiskThread:
     """One thread that touches the files of a copy, one call at a time."""
 
     def __init__(self) -> None:
-        self._executor = ThreadPoolExecutor(1, "tablet-copy")
+        self._executor = LastingExecutor(1, "tablet-copy")
 
     def __enter__(self) -> DiskThread:
         return self

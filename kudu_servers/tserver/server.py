@@ -13,7 +13,6 @@ import asyncio
 import itertools
 import logging
 import os
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any, Final
 
@@ -50,6 +49,7 @@ from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.admin.rebalancing.machines import MACHINE_NAME
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
@@ -90,6 +90,7 @@ class TabletServer(Server):
         if not MACHINE_NAME.fullmatch(machine := self.flags["machine_name"]):
             raise InvalidArgument("--machine_name takes at most 255 ASCII letters, digits and the characters _.:-, "
                                   f"not {machine!r:.80}")
+        self.send_heartbeats = self._masters.wake
         self._archive = archive_of(self.flags)
         self._joined = asyncio.Event()
 
@@ -213,7 +214,7 @@ class TabletServer(Server):
         flags.watch(lambda: shared.set_options(self._tablet_options()))
         self._parts.callback(shared.close)
         opens_max = flags["num_tablets_to_open_simultaneously"] or min(8, max(2, len(os.sched_getaffinity(0))))
-        executor = ThreadPoolExecutor(opens_max + CREATIONS_MAX, "replicas")
+        executor = LastingExecutor(opens_max + CREATIONS_MAX, "replicas")
         self._parts.callback(executor.shutdown, wait=False)
         throttler = Throttler()
         flags.watch(lambda: throttler.set_rate(flags["tablet_copy_throttler_bytes_per_sec"],
@@ -267,10 +268,6 @@ class TabletServer(Server):
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
         """Implements TabletCopier for the endpoint, which is made before the manager."""
         return await self.manager.start_tablet_copy(request)
-
-    def send_heartbeats(self) -> None:
-        """Send the next heartbeat to each master now."""
-        self._masters.wake()
 
     def _changed(self, tablet_id: str) -> None:
         self._reports.changed(tablet_id)

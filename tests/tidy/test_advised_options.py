@@ -22,7 +22,10 @@ NOT_PRINTED_BY = {
     "kudu_servers.local.layout:_check_same_cluster": ("quickstart", "test mini_cluster"),
     "kudu_servers.local.layout:plan_servers": ("quickstart", "test mini_cluster"),
     # A server sends this advice to the clients that it refuses.
-    "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run"),
+    "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run", "node recover"),
+    # A node's catalog is rebuilt from all of its tablets, and only without encryption.
+    **dict.fromkeys(("kudu_servers.master.rules.rebuilding:_Table.leave_out_obsolete",
+                     "kudu_storage.wal.way_out:KEY_HINT"), ("node recover", "node run")),
     "kudu_storage.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
     "kudu_storage.cli.roots:find_roots": ("local_replica copy_from_local",),
     "kudu_storage.cli.row_files:row_file": ("wal export",),
@@ -170,7 +173,10 @@ def test_each_option_in_a_message_exists_on_the_commands_that_can_print_it() -> 
     for name, command in commands().items():
         for place, found in reached_by(command):
             for message in found.messages if name not in NOT_PRINTED_BY.get(place, ()) else ():
-                for option in unknown_options(message, COMMAND_PRINTED_BY.get(place, name)):
+                unknown = unknown_options(message, COMMAND_PRINTED_BY.get(place, name))
+                if name.startswith("node "):        # A node's servers take their flags from its settings.
+                    unknown &= unknown_options(message, "tserver run")
+                for option in unknown:
                     wrong[place, option, message].append(name)
     assert not wrong, "\n".join(f"{place}: {option} in {message!r:.300} is no option of {', '.join(names)}"
                                 for (place, option, message), names in sorted(wrong.items()))

@@ -26,8 +26,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[3]
 # In the order of the manual's table of contents.
 GUIDES = ("quickstart", "changes", "row_files", "cluster", "embedding", "objects", "protocols", "log", "shared",
-          "recovery", "scrub", "replica", "replica_on_disk", "rpc", "tserver", "master", "encryption", "replay",
-          "tablet_copy")
+          "recovery", "scrub", "node", "replica", "replica_on_disk", "rpc", "tserver", "master", "encryption",
+          "replay", "tablet_copy")
 # The samples of the other guides start servers or replicas.
 EMBEDDED_GUIDES = ("changes", "row_files", "embedding", "objects", "protocols", "log", "recovery", "scrub", "replay")
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -58,11 +58,11 @@ def can_run(block: Block) -> bool:
 
 def with_free_addresses(text: str) -> str:
     """Each address that a page names becomes a free one, the same wherever it stands; a master's becomes the test's."""
-    from support.replicas.replica_process import free_addresses
+    from support.ports import reserve_node_address
 
     text = text.replace("127.0.0.1:7051", os.environ.get("KUDU_MASTER", "127.0.0.1:7051"))
     named = sorted(set(ADDRESS.findall(text)) - {os.environ.get("KUDU_MASTER")})
-    free = free_addresses(named)
+    free = {address: reserve_node_address() for address in named}
     return ADDRESS.sub(lambda found: free.get(found[0], found[0]), text)
 
 
@@ -102,8 +102,8 @@ def test_the_quick_starts_embedded_samples_run_in_the_directory_of_the_readmes(t
     for _ in range(2):      # People run a first sample again.
         check_page(tmp_path, "README.md")
     check_page(tmp_path, "docs/quickstart.md", "--embedded")
-    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["cities", "events", "people", "rebuilt",
-                                                                           "segments", "wal"]
+    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["cities", "events", "node", "people",
+                                                                           "rebuilt", "segments", "wal"]
 
 
 @pytest.mark.real_time

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
-from support.servers.nodes import SCHEMA, nodes, run_as_printed  # noqa: F401
+from support.servers.nodes import SCHEMA, run_as_printed
 from support.waiting import WAIT_S, wait_until
 
 from kudu_servers import Node

@@ -9,7 +9,7 @@ import socket
 
 import pytest
 from support.ports import reserve_node_address
-from support.servers.nodes import SCHEMA, nodes  # noqa: F401
+from support.servers.nodes import SCHEMA
 from support.waiting import WAIT_S, in_loop, wait_until
 
 from kudu_servers import Node

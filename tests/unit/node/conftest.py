@@ -1,0 +1,1 @@
+from support.servers.nodes import nodes  # noqa: F401
