@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final, Self, TypeVar
 
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
@@ -20,7 +20,6 @@ from kudu_servers.node.tables import (
     AsyncNodeClient,
     AsyncNodeTable,
     Consistency,
-    DeferredTable,
     LocalTable,
     NodeClient,
     NodeTable,
@@ -36,7 +35,10 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.common.arguments import directory, seconds
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, KuduTimedOut
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, KuduTimedOut, Unsupported
+from kudu_storage.fs.files.kinds import ADOPTION
+from kudu_storage.fs.files.layout import INSTANCE
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.process.forks import process_lock
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.comparison import check_same, check_version_column, wanted_schema
@@ -97,7 +99,8 @@ class Node:
     def from_tablet(cls, path: str | os.PathLike[str], *, table_name: str | None = None, **arguments: Any) -> Self:
         """Turn a stopped `Tablet`'s directory into a group's first node, without copying its rows, and start it.
 
-        It only starts a node that was converted before, so a program may always call it.
+        All machines may always call it. A node that was converted before only starts. One with an empty directory
+        refills itself from its `peers`, or waits to be added, but founds no group.
 
         Args:
             path: The tablet's directory.
@@ -107,7 +110,15 @@ class Node:
         Raises:
             Unsupported: The tablet uses a feature that a group lacks. Nothing was changed.
         """
-        return cls._open(path, partial(adopt_tablet, table_name=table_name), **arguments)
+        def prepare(directory: str) -> None:
+            if len(arguments.get("peers") or ()) < 2 or exists(os.path.join(directory, INSTANCE)) \
+                    or exists(ADOPTION.path(directory)):
+                adopt_tablet(directory, table_name=table_name)
+            check_not_a_tablet(directory)
+
+        if "ttl" in arguments:
+            raise Unsupported("a node does not expire rows by age", advice="a range policy, or delete_where()")
+        return cls._open(path, prepare, **arguments, may_found=False)
 
     @classmethod
     def _open(cls, path: str | os.PathLike[str], prepare: Callable[[str], None], **arguments: Any) -> Self:
@@ -161,13 +172,14 @@ class Node:
             Timeout: The group was not available in time. The message says why.
         """
         wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, allow_added_columns, consistency)
+        table_class = LocalTable if consistency == LOCAL else NodeTable
 
+        @cache
         def opened() -> NodeTable:
             client = self.client
-            info = self._run(lambda group: wanted.open(client, group, seconds(timeout)))
-            return (LocalTable if consistency == LOCAL else NodeTable)(client, info)
+            return table_class(client, self._run(lambda group: wanted.open(client, group, seconds(timeout))))
 
-        return DeferredTable(opened, consistency) if self._home.awaits_fork else opened()
+        return table_class._deferred(opened) if self._home.awaits_fork else opened()
 
     async def async_client(self) -> aio.Client:
         """Return the group's asyncio client for the running event loop."""

@@ -162,7 +162,7 @@ class NodeServers:
             return self.end()
         record = self._record
         master = Master(**self._settings.master_flags(self._directory, record.address, record.members))
-        master.catalog_manager.joining.may_found = not await in_thread(self._has_replicas)
+        master.catalog_manager.joining.may_found = self._settings.may_found and not await in_thread(self._has_replicas)
         replication = Replication(master)
         try:
             async with master:

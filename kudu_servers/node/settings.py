@@ -77,6 +77,7 @@ class Settings:
     memory_limit: int = MEMORY_BYTES
     web_port: int | None = None
     flags: Mapping[str, Any] = field(default_factory=dict)
+    may_found: bool = True
 
     def __post_init__(self) -> None:
         for name in ("peers", "flags"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Self
 
 from kudu_servers.node.home import Home
 from kudu_servers.node.local_reads import MISS, LocalReader
@@ -39,6 +39,7 @@ class _Lookups(OpenTable):
 
     client: Any
     consistency = LINEARIZABLE
+    """The default of the table's lookups."""
 
     @cached_property
     def _local(self) -> LocalReader:
@@ -68,6 +69,23 @@ class _Lookups(OpenTable):
 @with_defaults(Table, on_error="raise")
 class NodeTable(_Lookups, Table):
     """A table of a `Node`. It is the client's `Table`, but `on_error` is "raise", and lookups are linearizable."""
+
+    _open: Callable[[], NodeTable]
+
+    @classmethod
+    def _deferred(cls, open_table: Callable[[], NodeTable]) -> Self:
+        """Return a table that its first use opens, for a process that has yet to fork."""
+        table = cls.__new__(cls)
+        vars(table).update(_open=open_table, _row_class=StrictRow, _session_row_class=StrictRow)
+        return table
+
+    @cached_property
+    def info(self) -> TableInfo:        # type: ignore[override]
+        return self._open().info
+
+    @cached_property
+    def client(self) -> Client:         # type: ignore[override]
+        return self._open().client
 
     def get(self, key: Any, *, at: At = None, timeout: Duration = _TIMEOUT_S, linearizable: bool = False,
             consistency: Consistency | None = None) -> Row | None:
@@ -121,22 +139,6 @@ class LocalTable(NodeTable):
 
 class AsyncLocalTable(AsyncNodeTable):
     consistency = LOCAL
-
-
-class DeferredTable(NodeTable):
-    """A table that was asked for before a fork. Its first use opens it, and turns it into that table."""
-
-    def __init__(self, open_table: Callable[[], NodeTable], consistency: str) -> None:
-        self._open, self.consistency = open_table, consistency
-        self._row_class = self._session_row_class = StrictRow
-
-    def __getattr__(self, name: str) -> Any:
-        if name not in ("client", "info"):
-            raise AttributeError(name)
-        table = self._open()
-        vars(self).update(vars(table))
-        self.__class__ = type(table)    # type: ignore[assignment]
-        return getattr(table, name)
 
 
 class _NodeClient(BaseClient):

@@ -70,7 +70,7 @@ def test_node_run_takes_the_directory_from_the_program_and_gives_it_back(tmp_pat
             table.insert((1, "dedicated"))
             second = subprocess.run([sys.executable, "-m", "kudu_storage", *command], capture_output=True, text=True,
                                     timeout=WAIT_S, check=False)
-            assert second.returncode == 1 and "another `kudu-storage node run`" in second.stderr
+            assert second.returncode == 2 and "another `kudu-storage node run`" in second.stderr
             dedicated.send_signal(signal.SIGTERM)
             assert dedicated.wait(WAIT_S) == 0
         assert table.get(1) == (1, "dedicated") and wait_until(lambda: serves(node))

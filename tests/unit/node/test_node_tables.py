@@ -220,7 +220,18 @@ def test_a_tablet_becomes_a_first_node_that_grows(nodes):
         tablet.insert((1, "embedded"))
     with pytest.raises(InvalidArgument, match="from_tablet"):
         nodes.start("a")
-    nodes["a"] = Node.from_tablet(nodes.directory / "a", table_name="t", me="a", peers=nodes.peers("abc"))
+
+    def start(name, directory):
+        nodes[name] = Node.from_tablet(nodes.directory / directory, table_name="t", me=name, peers=nodes.peers("abc"))
+
+    for name in "abc":
+        start(name, f"mistyped {name}" if name == "a" else name)
+    with pytest.raises(Timeout, match="No node that responds has a catalog"):
+        nodes["a"].ready(1)
+    nodes.stop("a")
+    start("a", "a")
     for name in "bc":
-        nodes["a"].add(name, nodes.start(name).address)
-    assert nodes.keys_on("c") == [1]
+        nodes["a"].add(name, nodes[name].address)
+    nodes.wipe("a")
+    start("a", "a")
+    assert nodes.keys_on("a") == [1]
