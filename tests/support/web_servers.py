@@ -25,11 +25,16 @@ _prctl = ctypes.CDLL(None).prctl
 
 
 class WebServer:
-    """A server on 127.0.0.1 that runs in `directory`. "{port}" in its arguments stands for its port."""
+    """A server that runs in `directory`. "{host}" and "{port}" in its arguments stand for its address.
 
-    def __init__(self, directory: Path, name: str, arguments: list[str], **environment: str) -> None:
-        self.port = reserve_port()
-        self._command = [sys.executable, "-m", *(argument.replace("{port}", str(self.port)) for argument in arguments)]
+    `enter` is a command that runs the server in the network namespace of `host`.
+    """
+
+    def __init__(self, directory: Path, name: str, arguments: list[str], *, host: str = "127.0.0.1",
+                 enter: Iterable[str] = (), **environment: str) -> None:
+        self.host, self.port = host, reserve_port()
+        self._command = [*enter, sys.executable, "-m",
+                         *(one.replace("{host}", host).replace("{port}", str(self.port)) for one in arguments)]
         self._environment = {**os.environ, **environment, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
         self._directory, self._output = directory, directory / f"{name}.log"
         self._first_output_byte = 0         # of the latest start
@@ -124,7 +129,7 @@ class WebServer:
         return self._output.read_bytes()[self._first_output_byte:].decode()
 
     def connect(self) -> contextlib.closing[http.client.HTTPConnection]:
-        return contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_S))
+        return contextlib.closing(http.client.HTTPConnection(self.host, self.port, timeout=WAIT_S))
 
     def request(self, method: str, path: str, body: bytes | None = None) -> tuple[int, Any]:
         """Return the response's status and JSON body. Raises one of NO_RESPONSE."""
@@ -165,7 +170,7 @@ class WebServer:
 
 
 def uvicorn(module: str, *options: str) -> list[str]:
-    return ["uvicorn", f"{module}:app", "--app-dir", str(EXAMPLES), "--no-access-log", "--host", "127.0.0.1",
+    return ["uvicorn", f"{module}:app", "--app-dir", str(EXAMPLES), "--no-access-log", "--host", "{host}",
             "--port", "{port}", *options]
 
 
