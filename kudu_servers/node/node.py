@@ -304,7 +304,9 @@ class _Wanted:
         async for survey in group.surveys(f"opening table {self.name!r}", timeout_s):
             if survey.leader is not None:
                 with contextlib.suppress(KuduTimedOut):
-                    return self._checked(await self._open_or_create(client))
+                    info = self._checked(await self._open_or_create(client))
+                    await client.cluster.locations.map_of(info, Deadline(_ATTEMPT_S))     # Local lookups ask no master.
+                    return info
         raise AssertionError("the surveys end only by an error")
 
     async def _open_or_create(self, client: BaseClient) -> TableInfo:

@@ -122,7 +122,6 @@ def test_a_process_that_does_not_serve_reads_locally_from_its_own_node(nodes):
     nodes.found()
     with Node.open(nodes.directory / "c") as guest:
         table = guest.table("t", consistency="local")
-        assert table.get(0) == (0, "first")
         nodes.stop("a", "b")
         assert table.get(1, timeout=5) == (1, "first")
 
