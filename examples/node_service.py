@@ -25,6 +25,7 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
 
 from kudu_servers import Node
+from kudu_servers.node.tables import AsyncNodeTable
 from kudu_storage import Tls, errors, schema_of
 
 NAME = os.environ.get("NODE_NAME", "local")
@@ -50,12 +51,12 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
         opening.cancel()
 
 
-async def opened_table(request: Request) -> Any:
+async def opened_table(request: Request) -> AsyncNodeTable:
     return await asyncio.wait_for(asyncio.shield(request.state.opening), TIMEOUT_S)
 
 
 Key = Annotated[str, Path(max_length=200)]
-Table = Annotated[Any, Depends(opened_table)]
+Table = Annotated[AsyncNodeTable, Depends(opened_table)]
 app = FastAPI(lifespan=lifespan)
 
 

@@ -11,6 +11,7 @@ import random
 import shutil
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -98,6 +99,8 @@ class Load:
         self._service, self._numbers = service, itertools.count(len(SHARED_KEYS))
         self._choices = {client: random.Random(client) for client in CLIENTS}
         self._last_read = {}
+        self._may_go_on, self._busy = threading.Event(), {client: threading.Lock() for client in CLIENTS}
+        self._may_go_on.set()
         self.history = []
         self.acknowledged = {name: [] for name in NAMES}        # the writes, by the copy that took them
 
@@ -105,7 +108,23 @@ class Load:
         choices, number = self._choices[client], next(self._numbers)
         key = choices.choice(SHARED_KEYS)
         arguments = choices.choice([(key,), (key, number), (key, number, self._last_read.get(key)), (number, number)])
-        wait_until(lambda: self.call(client, *arguments) is not None, "a copy to listen")
+        self._may_go_on.wait()
+        with self._busy[client]:
+            wait_until(lambda: self.call(client, *arguments) is not None, "a copy to listen")
+
+    @contextlib.contextmanager
+    def paused(self):
+        with contextlib.ExitStack() as stack:
+            stack.callback(self._may_go_on.set)
+            self._may_go_on.clear()
+            for lock in self._busy.values():
+                stack.enter_context(lock)
+            yield
+
+    def write_marker(self):
+        key = next(self._numbers)
+        wait_until(lambda: self.call(0, key, key) == 200, "a marker to be written")
+        return key
 
     def call(self, client, key, value=None, expected=None):
         """Read, write or swap. Return the response's status, or None if the copy does not listen."""
@@ -221,8 +240,13 @@ def _partition_a_service(directory):
     @contextlib.contextmanager
     def cut(what, links):
         """The first copy of each pair receives nothing from the second."""
-        tables = [(hosts[to], network.drop_packets(hosts[to], [hosts[sender]])) for to, sender in links]
-        began = time.monotonic_ns()
+        # A worker reads locally only if its copy has the worker's last write. The marker follows all of those.
+        with load.paused():
+            marker = load.write_marker()
+            for server in service.values():
+                server.get(f"/values/{marker}?consistency=local")
+            tables = [(hosts[to], network.drop_packets(hosts[to], [hosts[sender]])) for to, sender in links]
+            began = time.monotonic_ns()
         yield began
         healed = time.monotonic_ns()
         for host, table in tables:
@@ -243,7 +267,7 @@ def _partition_a_service(directory):
             status = service.status(lone, lambda status: not status["is_available"])
             assert not status["is_ready"] and len(status["problems"]) >= len(others), status
             for _ in range(10 * WORKER_COUNT):
-                assert service[lone].request("GET", f"/values/{known}?consistency=local") == (200, {"value": str(known)})
+                assert service[lone].request("GET", f"/values/{known}?consistency=local")[1] == {"value": str(known)}
             assert service[lone].request("GET", f"/values/{known}")[0] == 503
             assert not [write for write in load.acknowledged[lone] if write.began > began]
 

@@ -6,6 +6,7 @@ import ctypes
 import http.client
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -99,8 +100,9 @@ class WebServer:
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):       # It is ending.
                     for fd in os.listdir(f"/proc/{pid}/fd"):
                         with contextlib.suppress(FileNotFoundError):
+                            # The lock of an open file description has -1 for its process.
                             if path.samefile(f"/proc/{pid}/fd/{fd}") \
-                                    and f" WRITE {pid} " in Path(f"/proc/{pid}/fdinfo/{fd}").read_text():
+                                    and re.search(f" WRITE ({pid}|-1) ", Path(f"/proc/{pid}/fdinfo/{fd}").read_text()):
                                 return pid
             return None
 

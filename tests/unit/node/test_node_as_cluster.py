@@ -1,0 +1,56 @@
+"""A group of nodes is an ordinary cluster for the doctor, SQL, change streams and backups, also under TLS."""
+from __future__ import annotations
+
+import pytest
+from support.commands import refusal, succeeds
+from support.rpc.authority import Authority
+from support.servers.nodes import nodes  # noqa: F401
+
+from kudu_storage import Tls, changes
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(params=["plain", "tls"])
+def table(request, nodes, tmp_path, monkeypatch):
+    """The table of a new group. Commands have a client's certificate, if it needs one."""
+    if request.param == "plain":
+        return nodes.found()
+    authority = Authority(tmp_path / "ca")
+    certificate, key = authority.issue("db")
+    table = nodes.found(tls=Tls(certificate=certificate, key=key, ca=authority.certificate_path, members="db"))
+    assert "certificate" in refusal("table", "list", nodes["a"].masters)
+    values = (*authority.issue("operator"), authority.certificate_path, "db")
+    for name, value in zip(("CERTIFICATE", "KEY", "CA", "MEMBERS"), values, strict=True):
+        monkeypatch.setenv(f"KUDU_STORAGE_TLS_{name}", str(value))
+    return table
+
+
+def test_the_doctor_is_content(table, nodes):
+    print(succeeds("cluster", "doctor", nodes["a"].masters))
+
+
+def test_sql_writes_and_a_change_stream_follows(table, nodes):
+    pytest.importorskip("duckdb")
+
+    def upserted(since):
+        with nodes["c"].table("t").changes(since=since, follow=False) as stream:
+            events = list(stream)
+        return sorted(row for one in events if isinstance(one, changes.Upserted) for row in one.rows.tuples()), events[-1]
+
+    rows, checkpoint = upserted(None)
+    assert rows == [(key, "first") for key in range(3)]
+    nodes["b"].client.sql("UPDATE t SET value = 'second' WHERE id = 1; CREATE TABLE u (id BIGINT PRIMARY KEY);"
+                          "INSERT INTO u SELECT id FROM t WHERE value = 'first'", writable=True)
+    assert nodes["a"].client.sql("SELECT id FROM u ORDER BY id").fetchall() == [(0,), (2,)]
+    assert upserted(checkpoint)[0] == [(1, "second")]
+
+
+def test_a_table_is_backed_up_and_restored(table, nodes, tmp_path):
+    pytest.importorskip("pyarrow")
+    masters, backups = nodes["a"].masters, str(tmp_path / "backups")
+    succeeds("table", "backup", masters, "t", backups)
+    table.delete(1)
+    assert "incremental" in succeeds("table", "backup", masters, "t", backups)
+    succeeds("table", "restore", backups, masters, "--new_table_name", "restored")
+    assert nodes["b"].table("restored").get_many(range(3)) == [(0, "first"), None, (2, "first")]
