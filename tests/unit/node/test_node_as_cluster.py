@@ -2,9 +2,8 @@
 from __future__ import annotations
 
 import pytest
-from support.commands import refusal, succeeds
+from support.commands import refusal, run_ours, succeeds
 from support.rpc.authority import Authority
-from support.servers.nodes import nodes  # noqa: F401
 
 from kudu_storage import Tls, changes
 
@@ -27,7 +26,8 @@ def table(request, nodes, tmp_path, monkeypatch):
 
 
 def test_the_doctor_is_content(table, nodes):
-    print(succeeds("cluster", "doctor", nodes["a"].masters))
+    done = run_ours("cluster", "doctor", nodes["a"].masters)
+    assert (done.returncode, done.stdout) == (0, "The cluster is healthy.\n"), done.stdout
 
 
 def test_sql_writes_and_a_change_stream_follows(table, nodes):
