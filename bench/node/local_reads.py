@@ -26,11 +26,11 @@ STATES = {"in memory": {"flush_threshold_secs": 100_000}, "flushed": {"flush_thr
 READS, RPC_READS = 10_000, 1000
 
 
-def micros(table: Any, keys: list[int]) -> float:
-    began = time.perf_counter()
+def micros(table: Any, keys: list[int], clock: Callable[[], float] = time.process_time) -> float:
+    began = clock()
     for key in keys:
         row = table.get(key)
-    took_s = time.perf_counter() - began
+    took_s = clock() - began
     assert row["id"] == keys[-1]
     return took_s / len(keys) * 1e6
 
@@ -38,10 +38,10 @@ def micros(table: Any, keys: list[int]) -> float:
 async def awaited_micros(node: Node, keys: list[int]) -> float:
     table = await node.async_table("one", consistency="local")
     await table.get(keys[0])
-    began = time.perf_counter()
+    began = time.process_time()
     for key in keys:
         row = await table.get(key)
-    took_s = time.perf_counter() - began
+    took_s = time.process_time() - began
     assert row is not None and row["id"] == keys[-1]
     return took_s / len(keys) * 1e6
 
@@ -51,7 +51,7 @@ def guest_micros(directory: Path, keys: list[int]) -> float:
     with Node.open(directory) as node:
         table = node.table("one", consistency="local")
         micros(table, keys[:100])
-        return micros(table, keys[:RPC_READS])
+        return micros(table, keys[:RPC_READS], time.perf_counter)
 
 
 def compare(title: str, ways: dict[str, Callable[[list[int]], float]], row_count: int, round_count: int) -> None:

@@ -18,7 +18,7 @@ refill     A follower is killed, and loses its directory with --mib of random te
            and needs about eight times --mib of it for this part.
 composed   Upserts with values of 100 bytes, against a Master and a TabletServer on the program's own event loop.
 local      get() with consistency="local" against a Tablet's, for random keys of --rows narrow rows. The node is a group
-           by itself, and flushed rows are cached.
+           by itself, and flushed rows are cached. Times are CPU time, but elapsed time for the process that uses RPCs.
 """
 from __future__ import annotations
 
