@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from kudu_servers.tablet_manager.manager import TabletManager
     from kudu_servers.tablet_replica.replicated import ReplicatedTablet
     from kudu_storage._native.rows.layout import RowLayout
+    from kudu_storage.client.base_client import BaseClient
     from kudu_storage.client.cluster.cluster import Cluster
 
 MISS: Final[Any] = object()
@@ -70,7 +71,8 @@ class LocalReplicas:
 class LocalReader:
     """The local lookups of one open table. Without `waits`, a row that is not in memory is a miss."""
 
-    def __init__(self, replicas: LocalReplicas, form: TableKeys, *, waits: bool) -> None:
+    def __init__(self, client: BaseClient, replicas: LocalReplicas, form: TableKeys, *, waits: bool) -> None:
+        self._client = client
         self._replicas, self._form, self._table_id, self._waits = replicas, form, form.table.id, waits
         self._readers: dict[str, tuple[RowLayout, PointReader | None]] = {}       # by tablet ID
         schema, mode = form.table.client_schema, pb.NewScanRequestPB(read_mode=YOUR_WRITES).SerializePartialToString()
@@ -79,7 +81,10 @@ class LocalReader:
 
     def get(self, key: Any) -> Any:
         """Return a row, None, or MISS. Only a table of one tablet needs no routing."""
-        tablet = self._replicas.readable.get(self._table_id)
+        readable = self._replicas.readable
+        if (tablet := readable.get(self._table_id)) is None and readable:
+            ids = self._tablets_of(self._client.cluster, self._form.wanted((key,)))
+            tablet = readable.get(ids[0]) if ids else None
         return MISS if tablet is None else self._read(tablet, PointReader.get, key)
 
     def get_many(self, cluster: Cluster, keys: list[Any]) -> Any:

@@ -43,7 +43,7 @@ class _Lookups(OpenTable):
 
     @cached_property
     def _local(self) -> LocalReader:
-        return LocalReader(self.client.home.replicas, self._keys, waits=isinstance(self, Table))
+        return LocalReader(self.client, self.client.home.replicas, self._keys, waits=isinstance(self, Table))
 
     def _is_local(self, at: At, linearizable: bool, consistency: str | None) -> bool:
         if consistency is None:

@@ -118,6 +118,15 @@ def test_local_lookups_see_the_writes_of_their_process_on_every_node(nodes, tabl
             assert [row and row["id"] for row in table.get_many([4, 9, 0, 4])] == [4, None, 0, 4]
 
 
+def test_a_local_lookup_of_one_key_goes_straight_to_its_tablet(node):
+    table = node.table("t", create=SCHEMA, partitioning=Partitioning().add_hash_partitions("id", 3))
+    table.upsert_many([(key, str(key)) for key in range(9)])
+    node.ready(WAIT_S)
+    assert [table._local.get(key) for key in range(10)] == [*((key, str(key)) for key in range(9)), None]
+    with pytest.raises(InvalidArgument):
+        table.get("no number", consistency="local")
+
+
 def test_a_process_that_does_not_serve_reads_locally_from_its_own_node(nodes):
     nodes.found()
     with Node.open(nodes.directory / "c") as guest:
