@@ -4,7 +4,7 @@
     python bench published OUT --ycsb YCSB [--only TEXT...]
 
 Each command's output goes to a file in OUT. A command whose file is there already is skipped, so an interrupted run can
-be continued. It takes 70 to 100 minutes, and needs etcd, a JDK and Maven. `cluster.ycsb` explains YCSB.
+be continued. It takes 75 to 105 minutes, and needs etcd, go-dqlite, a JDK and Maven. `cluster.ycsb` explains YCSB.
 """
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from support.ports import reserve_node_address
 from support.waiting import wait_until
 
 from bench import command_of
-from bench.node.member import FILL_ROWS, VALUE_BYTES
+from bench.node.member import VALUE_BYTES
 from bench.shared.real_kudu import process_cpu_seconds
 from bench.shared.rounds import Figures
 
@@ -130,5 +130,5 @@ class Ours(Processes):
         began = time.perf_counter()
         self.start(name)
         figures = {"seconds": time.perf_counter() - began, "the member's peak MiB": self.resident_mib(name)}
-        assert self.call(name, "count_local", row_count) == row_count // FILL_ROWS
+        assert self.call(name, "has_filled", row_count)
         return figures

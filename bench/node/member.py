@@ -15,6 +15,7 @@ import time
 from typing import Any
 
 from kudu_servers import Master, Node, TabletServer
+from kudu_servers.node.local_reads import MISS
 from kudu_servers.node.settings import master_address
 from kudu_storage import schema_of
 from kudu_storage.client import Partitioning, aio
@@ -22,6 +23,10 @@ from kudu_storage.client import Partitioning, aio
 SCHEMA = schema_of({"key": "string key", "value": "string"})
 KEY_BYTES, VALUE_BYTES = 32, 1024       # the defaults of dqlite-benchmark
 FILL_ROWS = 1024
+
+
+def key_of(number: int) -> str:
+    return f"{number:0{KEY_BYTES}}"
 
 
 def random_text(size_bytes: int) -> str:
@@ -41,7 +46,7 @@ class Member:
         """Return the number of writes, and the seconds that they took."""
         async def one_by_one() -> int:
             count = 0
-            while time.perf_counter() < began + seconds:
+            while time.perf_counter() < began + seconds or not count:
                 await self.table.upsert(random_row(value_bytes))
                 count += 1
             return count
@@ -115,13 +120,14 @@ class OfNode(Member):
 
     async def fill(self, row_count: int) -> None:
         for first in range(0, row_count, FILL_ROWS):
-            await self.table.upsert_many([(f"{number:0{KEY_BYTES}}", random_text(VALUE_BYTES))
+            await self.table.upsert_many([(key_of(number), random_text(VALUE_BYTES))
                                           for number in range(first, first + FILL_ROWS)])
 
-    async def count_local(self, row_count: int) -> int:
-        """Return how many of the first rows of all batches this node's own replica has, without any RPC."""
+    async def has_filled(self, row_count: int) -> bool:
+        """Return whether this node's own replica has the last row of each batch. A public get() could ask others."""
         reader = self.node.table("t")._local
-        return sum(reader.get(f"{number:0{KEY_BYTES}}")["key"] is not None for number in range(0, row_count, FILL_ROWS))
+        return all(reader.get(key_of(number)) not in (None, MISS)
+                   for number in range(FILL_ROWS - 1, row_count, FILL_ROWS))
 
 
 async def serve(member: Member) -> None:

@@ -15,7 +15,7 @@ failover   A follower writes one row at a time, and the leader gets SIGKILL. The
            after that has succeeded. Each system has its default timeouts, and its client's own retries.
 refill     A follower is killed, and loses its directory with --mib of random text in rows of 1 KiB. The time runs from
            the start of its new process until it is a voter again, without any writes. dqlite keeps all rows in memory,
-           and needs about eight times --mib of it for this part.
+           and its members together need about eight times --mib of it.
 composed   Upserts with values of 100 bytes, against a Master and a TabletServer on the program's own event loop.
 local      get() with consistency="local" against a Tablet's, for random keys of --rows narrow rows. The node is a group
            by itself, and flushed rows are cached. Times are CPU time, but elapsed time for the process that uses RPCs.
@@ -63,24 +63,22 @@ def named(cases: Mapping[str, Figures]) -> Figures:
     return {f"{case}: {name}": value for case, figures in cases.items() for name, value in figures.items()}
 
 
-def our_writes(options: argparse.Namespace, kind: str, value_bytes: int) -> Figures:
-    with Ours(options.dir, kind) as group:
-        group.start()
-        return named({case: group.write(*load, options.seconds, value_bytes) for case, load in LOADS.items()})
-
-
 def on_new_dqlite(options: argparse.Namespace, measure: Callable[..., Figures], *arguments: object) -> Figures:
     with Dqlite(options.dir) as group:
         return measure(group, *arguments)
 
 
 def writes(options: argparse.Namespace) -> None:
+    def ours() -> Figures:
+        with Ours(options.dir) as group:
+            group.start()
+            return named({case: group.write(*load, options.seconds) for case, load in LOADS.items()})
+
     def theirs() -> Figures:
         return named({case: on_new_dqlite(options, Dqlite.write, *load, options.seconds)
                       for case, load in LOADS.items()})
 
-    rounds = in_turns({"Node": partial(our_writes, options, "Node", VALUE_BYTES), "dqlite": theirs},
-                      options.rounds or 3)
+    rounds = in_turns({"Node": ours, "dqlite": theirs}, options.rounds or 3)
     print_rounds("writes", only(" 1 in flight", rounds))
     print_apart("writes", only(" 64 in flight", rounds))
 
@@ -125,8 +123,14 @@ def refill(options: argparse.Namespace) -> None:
 
 
 def composed(options: argparse.Namespace) -> None:
-    sides = {kind: partial(our_writes, options, kind, SMALL_VALUE_BYTES) for kind in ("Node", "composed")}
-    print_rounds("small writes", in_turns(sides, options.rounds or 5))
+    with Ours(options.dir) as of_nodes, Ours(options.dir, "composed") as by_hand:
+        groups = {"Node": of_nodes, "composed": by_hand}
+        for group in groups.values():
+            group.start()
+        for case, load in LOADS.items():
+            sides = {kind: partial(group.write, *load, options.seconds, SMALL_VALUE_BYTES)
+                     for kind, group in groups.items()}
+            print_rounds(case, in_turns(sides, options.rounds or 5))
 
 
 def local(options: argparse.Namespace) -> None:
