@@ -20,8 +20,8 @@ from consensus.transport.addresses import split_address
 from kudu_servers.master.group import host_port
 from kudu_servers.node.descriptions import describe_all
 from kudu_servers.node.directory import command, is_served, read_record
-from kudu_servers.node.settings import DEFAULT_NAME, Settings, check_name, checked_address, master_address
-from kudu_servers.node.status import NodeStatus, Survey
+from kudu_servers.node.settings import DEFAULT_NAME, Settings, check_name, checked_address, master_address, node_address
+from kudu_servers.node.status import NodeStatus, Quorum, Survey
 from kudu_storage.admin.single_server import CATALOG, CONSENSUS, SingleServer
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address
@@ -73,7 +73,8 @@ class Group:
 
     async def status(self) -> NodeStatus:
         survey = await self.survey()
-        if others := set(self._settings.peers.values()) - survey.found.keys():       # They may have been removed.
+        callers = survey.nodes[survey.address].callers if survey.address in survey.nodes else []
+        if others := {*self._settings.peers.values(), *callers} - survey.found.keys():       # These are no members.
             survey = replace(survey, found={**survey.found, **await describe_all(self._servers, others, _ASK_S_MIN)})
         return survey.status()
 
@@ -172,9 +173,14 @@ def _member_called(survey: Survey, name: str) -> str:
 
 def _can_do_without(survey: Survey, address: str) -> bool:
     """G2. Returns False while the others catch up, and raises InvalidArgument if too many of them are down."""
-    others = [at for at in survey.members if at != address]
-    if not is_majority(sum(at in survey.nodes for at in others), len(others)):
-        down = ", ".join(survey.name(at) for at in others if at not in survey.nodes)
+    def remaining(quorum: Quorum) -> dict[str, str]:
+        peers, voters = (quorum.newest.peers, quorum.newest.voters) if quorum.newest else ({}, [])
+        return {uuid: peers[uuid] for uuid in voters if peers[uuid] not in (address, master_address(address))}
+
+    voters = list(map(node_address, remaining(survey.quorums[CATALOG]).values()))
+    down = [survey.name(at) for at in voters if at not in survey.nodes]
+    if down and not is_majority(len(voters) - len(down), len(voters)):
         raise InvalidArgument(f"without node {survey.name(address)}, the group would have no majority",
-                              advice=f"first start or remove {down}")
-    return is_majority(sum(map(survey.is_ready, others)), len(others))
+                              advice=f"first start or remove {', '.join(down)}")
+    return all(is_majority(len(quorum.alive & remaining(quorum).keys()), len(remaining(quorum)))
+               for quorum in survey.quorums.values() if quorum.newest)

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -35,7 +36,7 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.common.arguments import directory, seconds
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, KuduTimedOut, Unsupported
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, Unsupported
 from kudu_storage.fs.files.kinds import ADOPTION
 from kudu_storage.fs.files.layout import INSTANCE
 from kudu_storage.fs.files.presence import exists
@@ -46,7 +47,7 @@ from kudu_storage.schema.schema import Schema
 
 _T = TypeVar("_T")
 _CHANGE_S: Final = 600.0
-_ATTEMPT_S: Final = 2.0
+_ATTEMPT_S_MIN, _ATTEMPT_S_MAX = 1.0, 20.0
 _PATH_RULE: Final = "a node's path must be that of a directory"
 
 
@@ -301,18 +302,21 @@ class _Wanted:
             raise InvalidArgument("partitioning and allow_added_columns need create")
 
     async def open(self, client: BaseClient, group: Group, timeout_s: float | None) -> TableInfo:
+        deadline = Deadline(math.inf if timeout_s is None else timeout_s)
         async for survey in group.surveys(f"opening table {self.name!r}", timeout_s):
             if survey.leader is not None:
-                with contextlib.suppress(KuduTimedOut):
-                    info = self._checked(await self._open_or_create(client))
-                    await client.cluster.locations.map_of(info, Deadline(_ATTEMPT_S))     # Local lookups ask no master.
-                    return info
+                with contextlib.suppress(TimeoutError):     # A creation that has begun goes on.
+                    async with asyncio.timeout(min(max(deadline.left_s, _ATTEMPT_S_MIN), _ATTEMPT_S_MAX)):
+                        info = self._checked(await self._open_or_create(client))
+                        # This waits for the tablets of a new table, and spares local lookups the masters.
+                        await client.cluster.locations.map_of(info, client._deadline())
+                        return info
         raise AssertionError("the surveys end only by an error")
 
     async def _open_or_create(self, client: BaseClient) -> TableInfo:
         opening = partial(client.cluster.open_table, self.name)
         try:
-            return await opening(Deadline(_ATTEMPT_S))
+            return await opening(client._deadline())
         except KuduNotFound as error:
             if self.schema is None:
                 error.advice = "create=schema, to create it"
@@ -321,9 +325,9 @@ class _Wanted:
             await client._create_table(self.name, self.schema, self.partitioning or _one_tablet(), None, None, None,
                                        self.version_column, None)
         except ClusterError:
-            if not await client.cluster.catalog.has_table(self.name, Deadline(_ATTEMPT_S)):    # Another was faster.
+            if not await client.cluster.catalog.has_table(self.name, client._deadline()):    # Another was faster.
                 raise
-        return await opening(Deadline(_ATTEMPT_S))
+        return await opening(client._deadline())
 
     def _checked(self, info: TableInfo) -> TableInfo:
         if self.schema is not None:

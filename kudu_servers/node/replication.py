@@ -3,7 +3,7 @@
  F1  The replication factor is the number of members, including those that are still being added or refilled.
  F2  A node's tablet server gets replicas only while its master is a voter.
  F3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
- F4  A new table does not wait for a node that is down. It starts on a majority, and then F1 applies.
+ F4  A new table does not wait for a node that is down. It starts on a majority of the voters, and then F1 applies.
 May not touch: files. Runs on the servers' event loop.
 """
 from __future__ import annotations
@@ -47,9 +47,9 @@ class Replication:
         return {node_address(peer.address): peer.peer_id in config.voters for peer in config.peers if peer.address}
 
     def names(self) -> dict[str, str]:
-        """Return the names of the nodes that have registered, by address."""
+        """Return the names of the nodes that are connected to this master, by address."""
         return {_address(server): server.machine.removeprefix(MACHINE_PREFIX)
-                for server in self._tservers.by_uuid.values() if _is_node(server) and not server.is_displaced}
+                for server in self._tservers.by_uuid.values() if _is_node(server) and server.is_connected}
 
     def _admits(self, server: TServer) -> bool:
         return not _is_node(server) or self.members().get(_address(server), False)      # F2
@@ -64,15 +64,15 @@ class Replication:
                         master.flags.change(name, str(count), check_consistency=False)
                 if (leader := master.leader) is not None and leader.leads:
                     with contextlib.suppress(MasterRefusal):        # The next leader goes on.
-                        await self._reconcile(leader, set(members))
+                        await self._reconcile(leader, members)
             await asyncio.sleep(_TICK_S)
 
-    async def _reconcile(self, leader: Leader, members: set[str]) -> None:
+    async def _reconcile(self, leader: Leader, members: dict[str, bool]) -> None:
         for table in list(leader.catalog.by_name.values()):
             leaving = [tablet for tablet in table.tablets if self._former_member_in(tablet, members)]
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
-            if table.entry.num_replicas != (factor := self._factor(leader, table, len(members))) and not leaving:  # F3
+            if table.entry.num_replicas != (factor := self._factor(leader, table, members)) and not leaving:      # F3
                 await self._set_factor(leader, table, factor)
             if table.creating:
                 leader.due.set()
@@ -81,12 +81,12 @@ class Replication:
             if is_gone and _is_node(server) and server.uuid not in leader.catalog.by_address:
                 del self._tservers.by_uuid[server.uuid]
 
-    def _factor(self, leader: Leader, table: Table, member_count: int) -> int:
+    def _factor(self, leader: Leader, table: Table, members: dict[str, bool]) -> int:
         if not table.creating:
-            return member_count
+            return len(members)
         is_new = all(tablet.entry.state == TabletState.PREPARING for tablet in table.tablets)
         if is_new and asyncio.get_running_loop().time() >= self._patient_until:     # F4
-            return min(member_count, max(majority_size(member_count), len(leader.tasks.candidates())))
+            return min(len(members), max(majority_size(sum(members.values())), len(leader.tasks.candidates())))
         return int(table.entry.num_replicas)
 
     async def _set_factor(self, leader: Leader, table: Table, factor: int) -> None:
@@ -101,7 +101,7 @@ class Replication:
         for server in self._tservers.by_uuid.values():
             server.reported_term = 0
 
-    def _former_member_in(self, tablet: Tablet, members: set[str]) -> bytes | None:
+    def _former_member_in(self, tablet: Tablet, members: dict[str, bool]) -> bytes | None:
         """Return the server of a replica that the tablet can do without, because it is at no member's address."""
         if len(tablet.known.members) <= len(members):       # So a node that is only changing its address is safe.
             return None
@@ -111,7 +111,7 @@ class Replication:
                      and (peer.permanent_uuid not in servers or _is_node(servers[peer.permanent_uuid]))), None)
 
     async def _evict(self, leader: Leader, tablet: Tablet) -> None:
-        known, evicted = tablet.known, self._former_member_in(tablet, set(self.members()))
+        known, evicted = tablet.known, self._former_member_in(tablet, self.members())
         voters = [peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
                   if peer.member_type == peer.VOTER and peer.permanent_uuid != evicted]
         running = [uuid for uuid in voters if uuid not in tablet.failed

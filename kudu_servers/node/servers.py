@@ -201,7 +201,8 @@ class NodeServers:
 
     def _describe(self) -> Description:
         master, tserver = self._master, self._tserver
-        assert master is not None
+        assert master is not None and self._replication is not None
+        callers = list(self._replication.names())
         manager, leader = master.catalog_manager, master.leader
         replicas, troubles = replicas_of(master.manager, master.uuid), list(self._troubles.values())
         troubles += filter(None, [manager.trouble and f"its master is not ready: {manager.trouble}",
@@ -213,4 +214,4 @@ class NodeServers:
                          for one in tserver.manager.replicas.values() if one.failure is not None]
         tablets = None if leader is None else {tablet.id.decode(): table.name
                                                for table in leader.catalog.by_name.values() for tablet in table.tablets}
-        return Description(self._record.name, manager.cluster_id, troubles, replicas, tablets)
+        return Description(self._record.name, manager.cluster_id, troubles, callers, replicas, tablets)

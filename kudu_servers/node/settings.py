@@ -31,9 +31,9 @@ _NAME: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,199}")
 _REPLICATION_FLAGS: Final = ("default_num_replicas", "min_num_replicas", "max_num_replicas")
 _OWN_FLAGS: Final = frozenset({
     *_REPLICATION_FLAGS, "allow_unsafe_replication_factor", "catalog_manager_check_ts_count_for_create_table",
-    "fs_data_dirs", "fs_metadata_dir", "fs_wal_dir", "machine_name", "master_addresses", "master_addresses_are_seeds",
-    "memory_limit_hard_bytes", "rpc_advertised_addresses", "rpc_bind_addresses", "tserver_master_addrs",
-    "webserver_enabled", "webserver_port"})
+    "force_default_num_replicas", "fs_data_dirs", "fs_metadata_dir", "fs_wal_dir", "machine_name", "master_addresses",
+    "master_addresses_are_seeds", "memory_limit_hard_bytes", "rpc_advertised_addresses", "rpc_bind_addresses",
+    "tserver_master_addrs", "webserver_enabled", "webserver_port"})
 # Only the process of `master run` or `tserver run` acts on these.
 _PROCESS_FLAGS: Final = frozenset({"log_dir", "logtostderr", "minloglevel", "v"})
 
@@ -137,7 +137,7 @@ class Settings:
                 "fs_wal_dir": os.path.join(directory, NODE_MASTER), "memory_limit_hard_bytes": _MASTER_MEMORY_BYTES,
                 "master_addresses": list(map(master_address, seeds)), "master_addresses_are_seeds": True,
                 "allow_unsafe_replication_factor": True, "catalog_manager_check_ts_count_for_create_table": False,
-                **replication_flags(len(seeds) or 1)}
+                "force_default_num_replicas": True, **replication_flags(len(seeds) or 1)}
 
     def tserver_flags(self, directory: str, name: str, address: str, members: Iterable[str]) -> dict[str, Any]:
         share_mb = self.memory_limit // 16 // MIB

@@ -164,8 +164,8 @@ class Survey:
                 yield from (f"Node {self.name(at)}: {trouble}." for trouble in self.nodes[at].troubles)
         for at in self.absent.keys() - self.members if self.members else ():
             if isinstance(self.found[at], Description):
-                yield (f"Node {self.name(at)} in peers belongs to another group, and has other rows. Take it out of "
-                       "peers, or start it on an empty directory and add it.")
+                yield (f"The node at {at} belongs to another group, which has other rows. If one of the groups was "
+                       "founded by mistake, start its nodes on empty directories; otherwise correct their peers.")
         if not self.members:
             yield "No node that responds has a catalog. A new group starts once all of its nodes run."
         elif self.address not in self.members and self.leader is not None:

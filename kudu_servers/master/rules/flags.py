@@ -50,6 +50,8 @@ FLAGS: Final = (
            accepts=None),
     _limit("min_num_replicas", "Lowest replication factor allowed for a table.", most=VOTERS_MAX, accepts=None),
     _limit("max_num_replicas", "Highest replication factor allowed for a table.", most=VOTERS_MAX),
+    _limit("force_default_num_replicas",
+           "Give each new table --default_num_replicas, whatever its creator asks for. Not a Kudu flag."),
     _limit("allow_unsafe_replication_factor", "Allow tables with an even replication factor."),
     _limit("max_create_tablets_per_ts",
            "Maximum number of replicas per live tablet server that a table may be created with. 0 means no limit.",

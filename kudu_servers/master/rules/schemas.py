@@ -40,6 +40,7 @@ class Limits:
     default_num_replicas: int = 3
     min_num_replicas: int = 1
     max_num_replicas: int = 7
+    force_default_num_replicas: bool = False
     max_create_tablets_per_ts: int = 60
     allow_unsafe_replication_factor: bool = False
     catalog_manager_check_ts_count_for_create_table: bool = True

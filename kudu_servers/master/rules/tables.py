@@ -67,7 +67,8 @@ def create(request: pb.CreateTableRequestPB, user: str, limits: Limits, server_c
     schema = schemas.new_schema(request.schema, limits)
     rules, ranges = partitions.new_ranges(request, schema, has_policy=bool(request.extra_configs.get(UNIT)))
     _set_layout(table, rules, len(schema))
-    table.num_replicas = _given(request, "num_replicas", limits.default_num_replicas)
+    table.num_replicas = limits.default_num_replicas if limits.force_default_num_replicas else \
+        _given(request, "num_replicas", limits.default_num_replicas)
     _check_replicas(table.num_replicas, limits, server_count, "create")
     bounds = [(one.lower, one.upper) for one in ranges]
     ranges += [RangeHashSchema(lower, upper, rules.hash_dimensions)

@@ -10,6 +10,7 @@ from support.servers.nodes import SCHEMA, run_as_printed
 from support.waiting import WAIT_S, wait_until
 
 from kudu_servers import Node
+from kudu_storage.client import Partitioning
 from kudu_storage.errors import InvalidArgument, Timeout
 
 
@@ -96,7 +97,8 @@ def test_the_stored_membership_wins_over_outdated_peers(nodes):
     nodes.start("a"), nodes.start("b")
     assert nodes.keys_on("a") == [0, 1, 2]
     status = nodes["b"].status()
-    assert status.members == nodes.peers("abd") and "Node c in peers belongs to another group" in str(status)
+    assert status.members == nodes.peers("abd")
+    assert f"{nodes.addresses['c']} belongs to another group" in str(status)
 
 
 def test_an_emptied_first_node_founds_no_second_group(nodes):
@@ -106,6 +108,26 @@ def test_an_emptied_first_node_founds_no_second_group(nodes):
     nodes.wipe("a")
     nodes.start("a", "a")
     assert nodes.keys_on("a") == [0, 1, 2]
+
+
+def test_a_first_node_that_has_founded_a_second_group_says_so(nodes):
+    nodes.found("a")
+    for name in "bc":
+        nodes["a"].add(name, nodes.start(name).address)
+    nodes.stop(*"bc")
+    nodes.wipe("a")
+    nodes.start("a", "a").ready(WAIT_S)
+    nodes.start("b"), nodes.start("c")
+    nodes.problem("a", "start its nodes on empty directories")
+    nodes.wipe("a")
+    nodes.start("a", "a")
+    assert nodes.keys_on("a") == [0, 1, 2]
+
+
+def test_a_table_has_a_replica_on_each_node_whatever_its_creator_asks_for(nodes):
+    nodes.found()
+    nodes["a"].client.create_table("one", SCHEMA, Partitioning().set_range_partition_columns([]), n_replicas=1)
+    assert nodes["a"].table("one").num_replicas == 3
 
 
 def test_a_removed_node_is_added_again_with_its_files(nodes):
@@ -206,6 +228,17 @@ def test_a_lost_majority_is_recovered_and_the_lost_nodes_refill(nodes, is_runnin
     assert nodes.keys_on("b") == nodes.keys_on("c") == [0, 1, 2, 3]
     assert nodes.healthy_status("a").failures_survived == 1
     assert (nodes.directory / "b/set-aside/node/1/tserver/instance").exists()
+
+
+def test_a_recovered_node_creates_tables_and_replaces_the_lost_nodes(nodes):
+    nodes.found()
+    nodes.wipe(*"bc")
+    run_as_printed(nodes.problem("a", "Too few nodes"))
+    nodes["a"].table("new", create=SCHEMA, timeout=WAIT_S).insert((1, "one"))
+    for name in "bc":
+        nodes["a"].remove(name)
+    nodes["a"].add("d", nodes.start("d", "ad").address)
+    assert nodes.healthy_status("d").members == nodes.peers("ad") and nodes.keys_on("d") == [0, 1, 2]
 
 
 def test_two_of_five_recover_from_the_newer_log(nodes):
