@@ -660,7 +660,8 @@ def cluster_on_replica(binaries: KuduBinaries, replica_dir: Path, directory: Pat
         place = [f"--fs_wal_dir={cluster.master.root}", f"--fs_data_dirs={cluster.master.root}"]
         cluster.master.folder.mkdir(parents=True)
         binaries.run("master", "unsafe_rebuild", replica.server.address, "-default_num_replicas=1", *place,
-                     "--rpc_bind_addresses=127.0.0.1:0", "--webserver_enabled=false", *CLOCK_FLAGS, check=True)
+                     "--rpc_bind_addresses=127.0.0.1:0", "--webserver_interface=127.0.0.1", "--webserver_port=0",
+                     "--rpc_server_allow_ephemeral_ports", *CLOCK_FLAGS, check=True)
         tserver.address = replica.server.address  # the rebuilt catalogue knows it there
     with cluster:
         yield cluster
