@@ -128,7 +128,7 @@ class Masters:
         if len(troubles) == len(asked):
             # Prefer a master's verdict on this client's token to an error from one that cannot verify tokens yet.
             raise next((one for one in refusals if getattr(one, "code", None) is not None), (refusals or troubles)[0])
-        if self.current is None and len(self._all_there_are) > len(asked):
+        if self.current is None and len(self._all_there_are) > len(self._candidates()):
             named, there = (",".join(map(str, addresses)) for addresses in (self.addresses, self._all_there_are))
             raise statuses.cluster_error(
                 statuses.CONFIGURATION_ERROR, f"no leader master found. Client configured with {len(self.addresses)} "

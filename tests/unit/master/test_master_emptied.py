@@ -94,7 +94,8 @@ def restored(tmp_path: Path) -> Path:
 async def test_the_survivor_refuses_a_group_that_was_founded_around_it(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     async def found_as_kudu_does(self: joining.Joining, **_: object) -> Any:
-        survey = await until_result(lambda: self._survey(self._group.listed), lambda found: len(found.masters) == 3)
+        survey = await until_result(lambda: joining.take_survey(self._base, self._group, self._group.listed),
+                                    lambda found: len(found.masters) == 3)
         return joining.initial_config({one.uuid: one.address for one in survey.masters})
 
     async with Stage(tmp_path) as stage:
