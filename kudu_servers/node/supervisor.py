@@ -109,7 +109,8 @@ async def _until_idle() -> None:
 
 def name_in(directory: str, settings: Settings, record: Record | None) -> str:
     """Return the node's name. Raises InvalidArgument if the directory is that of another member of a group."""
-    if record is not None and settings.me not in (None, record.name) and len(record.members) > 1:
+    if record is not None and settings.me not in (None, record.name) \
+            and len(record.members or record.settings["peers"]) > 1:
         raise InvalidArgument(f"this directory belongs to node {record.name}, not to {settings.me}", path=directory,
                               advice=f"me={record.name!r}, or an empty directory")
     return settings.me or (DEFAULT_NAME if record is None else record.name)

@@ -158,6 +158,13 @@ def test_changes_that_cannot_work_are_refused(nodes):
         Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc"))
 
 
+def test_a_directory_keeps_its_name_before_it_has_stored_the_members(nodes):
+    nodes.start("c")
+    nodes.stop("c")
+    with pytest.raises(InvalidArgument, match="belongs to node c"):
+        Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc")).close()
+
+
 @pytest.mark.parametrize("moved", ["b", "abc"])
 def test_nodes_change_their_addresses(nodes, moved):
     nodes.found()
