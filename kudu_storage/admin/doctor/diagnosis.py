@@ -26,7 +26,8 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ServerNotTrusted, TlsRequired, TokenRefused
 
-_AS_SUPERUSER = Step("Run this command as a user in the servers' --superuser_acl, for example after kinit.")
+_AS_SUPERUSER = Step("Run this command as a user in the servers' --superuser_acl, for example after kinit. Under "
+                     "mutual TLS, a member's certificate will do.")
 # Connections that fail for another reason than the user's identity, by the kind of their error.
 _NEGOTIATIONS: Final = {
     ServerNotTrusted.kind: ("clients do not trust the certificate of", [

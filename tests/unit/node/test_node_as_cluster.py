@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import pytest
-from support.commands import refusal, run_ours, succeeds
+from support.commands import run_ours, succeeds
 from support.rpc.authority import Authority
 
 from kudu_storage import Tls, changes
@@ -10,19 +10,31 @@ from kudu_storage import Tls, changes
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=["plain", "tls"])
-def table(request, nodes, tmp_path, monkeypatch):
-    """The table of a new group. Commands have a client's certificate, if it needs one."""
-    if request.param == "plain":
-        return nodes.found()
+@pytest.fixture
+def certify(tmp_path, monkeypatch):
+    """A function that gives the commands a certificate with some name, and returns it. That of the nodes is `db`."""
     authority = Authority(tmp_path / "ca")
-    certificate, key = authority.issue("db")
-    table = nodes.found(tls=Tls(certificate=certificate, key=key, ca=authority.certificate_path, members="db"))
-    assert "certificate" in refusal("table", "list", nodes["a"].masters)
-    values = (*authority.issue("operator"), authority.certificate_path, "db")
-    for name, value in zip(("CERTIFICATE", "KEY", "CA", "MEMBERS"), values, strict=True):
-        monkeypatch.setenv(f"KUDU_STORAGE_TLS_{name}", str(value))
-    return table
+
+    def certify(name):
+        certificate, key = authority.issue(name)
+        arguments = {"certificate": certificate, "key": key, "ca": authority.certificate_path, "members": "db"}
+        for argument, value in arguments.items():
+            monkeypatch.setenv(f"KUDU_STORAGE_TLS_{argument.upper()}", str(value))
+        return Tls(**arguments)
+
+    return certify
+
+
+@pytest.fixture(params=["plain", "tls"])
+def table(request, nodes):
+    return nodes.found(tls=request.getfixturevalue("certify")("db") if request.param == "tls" else None)
+
+
+def test_the_doctor_says_which_certificate_it_needs(nodes, certify):
+    nodes.found(tls=certify("db"))
+    certify("operator")
+    done = run_ours("cluster", "doctor", nodes["a"].masters)
+    assert done.returncode == 1 and "a member's certificate" in " ".join(done.stdout.split())
 
 
 def test_the_doctor_is_content(table, nodes):
@@ -36,7 +48,8 @@ def test_sql_writes_and_a_change_stream_follows(table, nodes):
     def upserted(since):
         with nodes["c"].table("t").changes(since=since, follow=False) as stream:
             events = list(stream)
-        return sorted(row for one in events if isinstance(one, changes.Upserted) for row in one.rows.tuples()), events[-1]
+        rows = [row for event in events if isinstance(event, changes.Upserted) for row in event.rows.tuples()]
+        return sorted(rows), events[-1]
 
     rows, checkpoint = upserted(None)
     assert rows == [(key, "first") for key in range(3)]
