@@ -222,9 +222,9 @@ def test_no_write_is_lost_although_each_copy_is_killed_and_loses_its_directory(t
                 load.wait_for_writes(wait, NAMES.replace(name, ""))
                 service[name].start()
                 service[name].get("/readyz")        # A rollout waits for no more than this.
-            for role in (0, 1):
-                load.wait_for_writes(wait)
-                server = service[name := service.roles()[role]]
+            load.wait_for_writes(wait)
+            for name in service.roles()[:2]:
+                server = service[name]
                 server.workers(WORKER_COUNT)
                 server.kill_one(server.lock_holder(Path(NODE_LOCK.path(str(tmp_path / "data" / name)))))
                 load.wait_for_writes(wait)
