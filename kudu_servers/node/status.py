@@ -137,7 +137,7 @@ class Survey:
         """Return the tablets of which a node is not the one voter at its address, although they need it."""
         def has(tablet_id: str, quorum: Quorum) -> bool:
             own, newest = quorum.replicas.get(address), quorum.newest
-            if newest is None or not quorum.is_available:
+            if newest is None or not quorum.is_available or (own is not None and not own.leader):
                 return False
             if own is None:
                 return tablet_id != CATALOG and len(quorum.alive) >= len(self.members)
@@ -189,7 +189,7 @@ class Survey:
     def _unavailable_tables(self) -> Iterator[str]:
         lost = [tablet_id for tablet_id, quorum in self.quorums.items() if quorum.has_lost_majority]
         if lost:
-            way_out = "Start the nodes that are down."
+            way_out = "Start the nodes that are down, or repair the network to them."
             if self.address in self.quorums[CATALOG].survivors:
                 way_out += f" If their files are lost for good, run {command('recover', self.directory)}."
             yield f"Too few nodes run with {self.text_of(lost)}. {way_out}"

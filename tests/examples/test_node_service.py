@@ -284,7 +284,8 @@ def _partition_a_service(directory):
                         + [(other, lone) for other in others if is_mute])
             leader, follower, third = service.roles()
             with cut(f"{follower} receives nothing from the leader, {leader}", [(follower, leader)]):
-                service.status(follower, lambda status: f"Node {leader} does not respond" in str(status["problems"]))
+                status = service.status(follower, lambda status: not status["is_ready"])
+                assert f"Node {leader} does not respond" in status["problems"][0], status
                 load.wait_for_writes(wait, third)
         load.check()
 

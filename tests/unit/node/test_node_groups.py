@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+from dataclasses import replace
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
@@ -10,6 +11,7 @@ from support.servers.nodes import SCHEMA, run_as_printed
 from support.waiting import WAIT_S, wait_until
 
 from kudu_servers import Node
+from kudu_servers.node.group import Group
 from kudu_storage.client import Partitioning
 from kudu_storage.errors import InvalidArgument, Timeout
 
@@ -156,6 +158,17 @@ def test_changes_that_cannot_work_are_refused(nodes):
         node.remove("b")
     with pytest.raises(InvalidArgument, match="belongs to node c"):
         Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc"))
+
+
+def test_a_node_that_has_lost_a_leader_which_another_still_follows_is_not_ready(nodes):
+    nodes.found()
+    survey = nodes["a"]._run(Group.survey)
+    (tablet_id,) = survey.tablets
+    replicas = survey.quorum(tablet_id).replicas
+    leader, cut_off, other = sorted(replicas, key=lambda address: not replicas[address].leads)
+    del survey.nodes[leader].replicas[tablet_id]
+    survey.nodes[cut_off].replicas[tablet_id] = replace(replicas[cut_off], leader=None)
+    assert [replace(survey).is_ready(address) for address in (cut_off, other)] == [False, True]
 
 
 def test_a_directory_keeps_its_name_before_it_has_stored_the_members(nodes):
