@@ -1,6 +1,7 @@
 """The few library functions that the simulation replaces in Python, because the kernel cannot."""
 from __future__ import annotations
 
+import fcntl
 import functools
 import importlib.metadata
 import itertools
@@ -8,6 +9,7 @@ import os
 import platform
 import random
 import socket
+import time
 from collections.abc import Callable
 
 from cryptography.hazmat.primitives import serialization
@@ -37,6 +39,17 @@ def _statvfs(path: str | int | os.PathLike[str], of_disk: Callable[..., os.statv
     return of_disk(path)
 
 
+def _flock(file: int, operation: int, flock: Callable[[int, int], None] = fcntl.flock) -> None:
+    """A thread that waits in the real kernel would keep the turn from the lock's holder."""
+    while True:
+        try:
+            return flock(file, operation | fcntl.LOCK_NB)
+        except BlockingIOError:
+            if operation & fcntl.LOCK_NB:
+                raise
+        time.sleep(0.001)
+
+
 def install() -> None:
     # The simulation is pinned to one CPU, and the sizes of thread pools must not depend on the machine.
     os.sched_getaffinity = lambda _: _CPUS
@@ -46,7 +59,7 @@ def install() -> None:
     lifecycle.ProcessMemory = lambda: None
     served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached
     _log_applier.RESIDENT_BYTES_MAX = 1     # likewise
-    os.statvfs = _statvfs
+    os.statvfs, fcntl.flock = _statvfs, _flock
     platform.node = socket.gethostname
     # Each command looks its entry point up, which reads a file of every package that is installed.
     commands = importlib.metadata.entry_points(group=ENTRY_POINTS)
