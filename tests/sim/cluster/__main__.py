@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from sim.cluster import bug_hunt, features, line_coverage, mutants, options, registry, situations, speed
-from sim.cluster.generator import draw_plan
+from sim.cluster.generator import GROUPS, draw_plan
 from sim.cluster.known_bugs import BUGS
 from sim.cluster.plan import Plan
 from sim.cluster.progress import Progress, current_commit
@@ -19,8 +19,9 @@ from sim.cluster.shrinker import RUNS_MAX, shrink
 from sim.cluster.timeline import readable
 
 registry.load()
-_only = click.option("--only", multiple=True, type=click.Choice(sorted(registry.ACTIONS)), metavar="ACTION",
-                     help="Draw only this workload, or only this fault. It may be given several times.")
+_only = click.option("--only", multiple=True, type=click.Choice([*sorted(registry.ACTIONS), GROUPS]), metavar="ACTION",
+                     help=f"Draw only this workload, or only this fault. It may be given several times. With {GROUPS}, "
+                          "each seed draws a group of nodes.")
 _bug = click.option("--bug", metavar="NAME", help="Put this known bug or mutant into the product.")
 _first = click.option("--first", default=0, help="The first seed.")
 _verbose = click.option("--verbose", "-v", is_flag=True, help="Print routine log lines too.")

@@ -6,10 +6,13 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from sim.cluster import registry
+from sim.cluster.groups.plans import draw_group_plan
 from sim.cluster.plan import Plan, Step
 from sim.cluster.settings import draw_dense_settings, draw_settings, without_help
 
 _KINDS = {"dense": 4, "gentle": 4, "broad": 2}
+GROUPS = "nodes"
+_GROUPS_SHARE = 0.1
 _MACHINES_SHARE = 0.25
 _MESSAGES_SHARE = 0.3
 _INSIDE_CALLS_SHARE = 0.35
@@ -23,7 +26,9 @@ _WITH_CLIENTS = ("crash_between_calls", "cut_off_clients", "lose_ddl_responses",
 
 
 def draw_plan(seed: int, only: Collection[str] = ()) -> Plan:
-    """only: if it names workloads, no others are drawn; likewise for faults."""
+    """only: if it names workloads, no others are drawn; likewise for faults. GROUPS draws only groups of nodes."""
+    if GROUPS in only or (not only and random.Random(f"nodes {seed}").random() < _GROUPS_SHARE):
+        return draw_group_plan(seed)
     rng = random.Random(seed)
     settings = draw_settings(rng)
     [kind] = rng.choices([*_KINDS], _KINDS.values())

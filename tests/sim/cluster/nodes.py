@@ -9,14 +9,14 @@ import shlex
 import shutil
 import sys
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
 from kudu_servers import Node
-from kudu_servers.node.tables import NodeTable
+from kudu_servers.node.tables import Consistency, NodeTable
 from kudu_storage import schema_of
 from kudu_storage.cli.main import main
 from kudu_storage.errors import KuduStorageError
@@ -77,6 +77,15 @@ def table_of(node: Node) -> NodeTable:
 
 def create_table(node: Node) -> None:
     node.table("t", create=SCHEMA, timeout=60)
+
+
+def upsert(node: Node, rows: Mapping[int, bytes], timeout_s: float) -> None:
+    table_of(node).upsert_many(list(rows.items()), timeout=timeout_s)
+
+
+def rows_of(node: Node, keys: Iterable[int], consistency: Consistency, timeout_s: float = 15) -> dict[int, bytes]:
+    found = table_of(node).get_many(keys, consistency=consistency, timeout=timeout_s)
+    return {row["id"]: row["value"] for row in found if row is not None}
 
 
 def address_of(node: Node) -> str:

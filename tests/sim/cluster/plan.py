@@ -13,6 +13,7 @@ class Settings:
 
     Attributes:
         loses_data: Faults may destroy a server's disks or its unsynced log, so every table needs several replicas.
+        node_count: If not 0, the cluster is a group that begins with so many nodes. See groups/.
         machine_count: If not 0, the tablet servers take turns at so many values of --machine_name.
         preempt_one_in, stall_s: See `Kernel` in kernel/kernel.h.
         outage_heartbeats_max: No fault keeps a server away for longer.
@@ -22,6 +23,7 @@ class Settings:
 
     master_count: int = 3
     tserver_count: int = 5
+    node_count: int = 0
     machine_count: int = 0
     data_disk_count: int = 0        # with none, the data is on the WAL's disk
     loses_data: bool = False

@@ -13,6 +13,8 @@ from support.effort import tries
 
 from sim.cluster import features, line_coverage, registry
 from sim.cluster.generator import draw_plan
+from sim.cluster.groups import actions
+from sim.cluster.groups.plans import draw_group_plan
 from sim.cluster.plan import Plan, Settings, Step
 from sim.cluster.runner import Result, Runner
 from sim.cluster.scripted import test_sharing
@@ -40,6 +42,15 @@ def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", range(tries(4)))
+def test_a_group_of_nodes_finds_no_violation(seed: int, runner: Runner) -> None:
+    result = runner.run(draw_group_plan(seed))
+    replay = f"python -m sim.cluster replay {seed} --only nodes"
+    assert result.violation is None, "\n".join([*readable(result.timeline), replay])
+    assert result.late_imports == [] and result.counts["writes through nodes"]
+
+
+@pytest.mark.slow
 def test_each_rpc_feature_flag_and_table_property_is_demanded_of_a_search(runner: Runner) -> None:
     result = runner.run(Plan(0, 1, Settings(master_count=1, tserver_count=3, flags=FIXED_FLAGS), ()))
     assert result.offered == sorted(features.listed()), "let an action use what is new, and list it in features.txt"
@@ -50,7 +61,7 @@ def test_each_rpc_feature_flag_and_table_property_is_demanded_of_a_search(runner
 @pytest.mark.slow
 def test_the_default_plans_have_every_action_and_setting() -> None:
     plans = [draw_plan(seed) for seed in range(300)]
-    assert {step.action for plan in plans for step in plan.steps} == registry.ACTIONS.keys()
+    assert {step.action for plan in plans for step in plan.steps} == registry.ACTIONS.keys() | actions.ACTIONS.keys()
     for flag in ("encrypt_data_at_rest", "authz_policy_file", "log_archive_dir"):
         assert any(f"--{flag}=" in plan.describe() for plan in plans)
     assert any("--encrypt_data_at_rest=True" in plan.describe() for plan in plans[:SEED_COUNT])

@@ -50,6 +50,7 @@ from sim.cluster import (
     situations,
     stand_ins,
 )
+from sim.cluster.groups.run import GroupRun
 from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.plan import Plan
 from sim.cluster.processes import before_death
@@ -138,7 +139,7 @@ def _simulate(directory: Path) -> NoReturn:
 
     if test:
         test.execute(end)
-    run = Run(plan, directory, end)
+    run = (GroupRun if plan.settings.node_count else Run)(plan, directory, end)
     log_to_timeline()
     run.execute()
 

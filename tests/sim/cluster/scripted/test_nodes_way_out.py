@@ -15,32 +15,26 @@ from pathlib import Path
 import pytest
 from support.effort import some
 from support.files.way_out import copy_sparse, kind_of_file, strike
-from support.rpc.dated_certificates import dated, rpc_flags
 from support.wal.stored_faults import FAULTS
 
 from kudu_servers import Node
 from kudu_storage.errors import KuduStorageError, Timeout
 from kudu_storage.fs.files import kinds
-from kudu_storage.fs.files.kinds import KINDS, Place, kind_of
+from kudu_storage.fs.files.kinds import KINDS, Loss, Place, kind_of
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER
 from sim.cluster.local_cluster import Machines
-from sim.cluster.nodes import FLAGS, UNENCRYPTED, SimulatedNode, commands_in, create_table, table_of
+from sim.cluster.nodes import FLAGS, UNENCRYPTED, SimulatedNode, commands_in, create_table, rows_of, table_of, upsert
 from sim.cluster.scripted.test_masters_way_out import cases
 from sim.cluster.world import note, now
 
 FREE_BYTES = 24 << 20       # about as much as a node takes
-HEALING_S = 90
+HEALING_S = 60
 SCRUB_S = 4
 FLUSHING = {"flush_threshold_secs": 1, "scrub_interval_sec": SCRUB_S, "maintenance_manager_polling_interval_ms": 1000}
 
 
-def upsert(node, rows, timeout_s):
-    table_of(node).upsert_many(list(rows.items()), timeout=timeout_s)
-
-
-def rows_of(node, count, consistency):
-    found = table_of(node).get_many(range(count), consistency=consistency, timeout=15)
-    return {row["id"]: row["value"] for row in found if row is not None}
+class NoWayOut(AssertionError):
+    """An error names no command."""
 
 
 class Scene:
@@ -109,7 +103,8 @@ class Scene:
         try:
             node.start(**changed)
         except KuduStorageError as error:
-            assert commands_in(str(error)), f"no command in: {error}"
+            if not commands_in(str(error)):
+                raise NoWayOut(str(error)) from error
             self.run(node, commands_in(str(error))[0])
             node.disk.free_bytes = FREE_BYTES
             node.start(**changed)
@@ -138,7 +133,11 @@ class Scene:
     def assert_works(self, node):
         self.write(through=node)
         for consistency in ("linearizable", "local"):
-            assert node.call(rows_of, len(self.rows) + 1, consistency) == self.rows
+            assert node.call(rows_of, range(len(self.rows) + 1), consistency) == self.rows
+
+    def heal(self, node):
+        self.until(node, lambda status: not status.problems)
+        self.write()
 
     def go_on(self, *struck):
         """Wipe other nodes at the first promise that the group survives that, and let all heal. Returns `advised`."""
@@ -226,6 +225,41 @@ def test_each_fault_in_each_file_of_one_of_three_has_a_way_out(tmp_path, role, f
         assert not scene.go_on(node) or event[1] in (kinds.INSTANCE, kinds.DATA_INSTANCE, kinds.BLOCKS), event
         scene.advised.clear()
         time.sleep(3)
+
+
+def outcome_for_lone_node(scene, node):
+    """Return "works", "repaired" or "gone"."""
+    try:
+        scene.start(node)
+    except NoWayOut as error:
+        assert "restore" in str(error), str(error)
+        return "gone"
+    time.sleep(3 * SCRUB_S)
+    status = scene.until(node, lambda status: not status.problems or "restore" in str(status))
+    if status.problems:
+        return "gone"
+    scene.assert_works(node)
+    return "repaired" if scene.advised else "works"
+
+
+@cases("fault", [*FAULTS, "overwritten", "stale"])
+def test_each_fault_in_each_file_of_a_lone_node_has_a_way_out(tmp_path, fault):
+    scene = Scene("a")
+    node, rows, failures = scene["a"], dict(scene.rows), []
+    copy_while_it_runs(node, intact := tmp_path / "intact")
+    for event in files_in(node):
+        strike_file(scene, node, event, fault, tmp_path / "earlier")
+        try:
+            outcome = outcome_for_lone_node(scene, node)
+            assert outcome != "gone" or (event[0] == NODE_TSERVER and event[1].loss >= Loss.DATA), "gone"
+        except (AssertionError, KuduStorageError) as error:
+            failures.append(f"{event[0]} {event[1].name} {event[2]}: {type(error).__name__} {str(error)[:700]}")
+        node.wipe()
+        shutil.copytree(intact, node.directory, copy_function=lambda old, new: copy_sparse(Path(old), Path(new)))
+        node.disk.free_bytes, scene.rows, scene.advised = FREE_BYTES, dict(rows), []
+        node.start()
+        node.call(Node.ready, HEALING_S)
+    assert not failures, "\n".join(failures)
 
 
 # -- disks and directories ---------------------------------------------------------------------------------------------
