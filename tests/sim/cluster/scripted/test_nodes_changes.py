@@ -60,16 +60,9 @@ def change(scene, node, action, *arguments, strike=lambda: None):
         if process.wait() == 0:
             return
         note(process.output())
-        recover_if_advised(scene)
+        scene.until(scene.running()[0], lambda status: status.is_available)
         process = node.begin(*command)
     assert process.wait() == 0, process.output()
-
-
-def recover_if_advised(scene):
-    for node in scene.running():
-        for command in commands_in(str(scene.status(node))):
-            if command[:2] == ["node", "recover"]:
-                scene.run(node, command)
 
 
 def after(delay_s, fault, scene, node):

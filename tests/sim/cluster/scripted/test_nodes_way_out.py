@@ -95,6 +95,8 @@ class Scene:
         """Run a command as it was printed, and return its output."""
         self.advised.append(" ".join(command[:2]))
         process = node.begin(*command)
+        if process.wait(2 * HEALING_S) and "may have no other replica" in process.output():
+            process = node.begin(*commands_in(process.output())[0])     # Without its metadata, it cannot show its peers.
         assert process.wait(2 * HEALING_S) == 0, (command, process.output())
         return process.output()
 
@@ -172,14 +174,14 @@ def leader_name(node):
     return next(replica.ts().hostname() for replica in tablet.tablet().replicas() if replica.is_leader())
 
 
-def copy_of(node, target):
+def copy_of(source, target):
     shutil.rmtree(target, ignore_errors=True)
-    return shutil.copytree(node.directory, target, copy_function=lambda old, new: copy_sparse(Path(old), Path(new)))
+    return shutil.copytree(source, target, copy_function=lambda old, new: copy_sparse(Path(old), Path(new)))
 
 
 def copy_while_it_runs(node, target):
     node.process.set_paused(True)
-    copy_of(node, target)
+    copy_of(node.directory, target)
     node.process.set_paused(False)
 
 
@@ -254,8 +256,8 @@ def test_each_fault_in_each_file_of_a_lone_node_has_a_way_out(tmp_path, fault):
             assert outcome != "gone" or (event[0] == NODE_TSERVER and event[1].loss >= Loss.DATA), "gone"
         except (AssertionError, KuduStorageError) as error:
             failures.append(f"{event[0]} {event[1].name} {event[2]}: {type(error).__name__} {str(error)[:700]}")
-        node.wipe()
-        shutil.copytree(intact, node.directory, copy_function=lambda old, new: copy_sparse(Path(old), Path(new)))
+        node.kill()
+        copy_of(intact, node.directory)
         node.disk.free_bytes, scene.rows, scene.advised = FREE_BYTES, dict(rows), []
         node.start()
         node.call(Node.ready, HEALING_S)
@@ -300,7 +302,7 @@ def move_with_star(scene, node, _):
 
 def run_on_a_copy(scene, node, _):
     node.stop()
-    node.directory = copy_of(node, node.disk.path / "copy")
+    node.directory = copy_of(node.directory, node.disk.path / "copy")
     node.disk.free_bytes = FREE_BYTES
     scene.start(node)
 
@@ -333,8 +335,7 @@ def restore_older_copy(scene, node, tmp_path):
     copy_while_it_runs(node, tmp_path / "earlier")
     scene.write(5)
     node.kill()
-    shutil.rmtree(node.directory)
-    (tmp_path / "earlier").rename(node.directory)
+    copy_of(tmp_path / "earlier", node.directory)
     scene.start(node)
 
 
@@ -342,7 +343,7 @@ def fill_disk(scene, node, _):
     node.disk.free_bytes = 0
     with contextlib.suppress(KuduStorageError) if len(scene.members) == 1 else contextlib.nullcontext():
         scene.write(600)
-    status = scene.until(node, lambda status: "space" in str(status), follows_advice=False)
+    status = scene.until(node, lambda status: "full" in str(status), follows_advice=False)
     assert status.failures_survived == 0, status
     node.disk.free_bytes = FREE_BYTES
     scene.write(600, timeout_s=HEALING_S)
@@ -353,7 +354,8 @@ def restart_on_full_disk(scene, node, _):
     node.disk.free_bytes = 0
     try:
         node.start()
-        scene.until(node, lambda status: "space" in str(status), follows_advice=False)
+        status = scene.until(node, lambda status: "full" in str(status) and status.is_available, follows_advice=False)
+        assert status.failures_survived == 0, status
     except KuduStorageError as error:
         assert "space" in str(error)
     node.disk.free_bytes = FREE_BYTES
