@@ -127,7 +127,8 @@ class Group:
     async def remove(self, name: str, timeout_s: float | None) -> None:
         address = None
         async for survey in self.surveys(f"removing node {name}", timeout_s):
-            if survey.leader is None:
+            # An interrupted removal may still be under way, and "no such node" would pass for its end.
+            if survey.leader is None or (address is None and _has_former_member(survey, name)):
                 continue
             address = address or _member_called(survey, name)
             if address in survey.members:
@@ -159,6 +160,11 @@ def _check_addition(survey: Survey, name: str, address: str) -> None:
     if address not in survey.members and address in survey.absent:
         raise InvalidArgument(f"node {name} cannot be added at {address}: {survey.absent[address]}",
                               advice="first start it on an empty directory, with this group's nodes among its peers")
+
+
+def _has_former_member(survey: Survey, name: str) -> bool:
+    return name not in {*survey.members, *map(survey.name, survey.members)} and any(
+        len(quorum.newest.voters) > len(survey.members) for quorum in survey.quorums.values() if quorum.newest)
 
 
 def _member_called(survey: Survey, name: str) -> str:
