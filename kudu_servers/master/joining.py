@@ -211,8 +211,9 @@ class Joining:
         empty = [f"the master at {one.address} has no catalog" for one in survey.masters
                  if one.is_empty and one.address != own]
         addresses = ",".join(self._group.listed or sorted([*survey.unknown, *(one.address for one in survey.masters)]))
-        return "; ".join(["it is waiting for the other masters to elect a leader", *absent, *empty,
-                          f"if that lasts, run `kudu-storage cluster doctor {addresses}`"])
+        # A node's status names the way out, which is not the doctor's.
+        advice = [] if self._group.are_seeds else [f"if that lasts, run `kudu-storage cluster doctor {addresses}`"]
+        return "; ".join(["it is waiting for the other masters to elect a leader", *absent, *empty, *advice])
 
     def _note(self, trouble: str | None) -> None:
         """Log a reason when it is new, and as a warning for as long as it lasts."""

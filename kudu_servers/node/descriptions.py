@@ -58,6 +58,7 @@ class Description:
         callers: The addresses of the nodes that send heartbeats to its master.
         replicas: By tablet ID, including the catalog's.
         tablets: The names of the tables by tablet ID, if this node has the leader master.
+        is_full: Whether its disk is down to the reserve, so that it soon takes no more operations.
     """
 
     name: str
@@ -66,6 +67,7 @@ class Description:
     callers: list[str]
     replicas: dict[str, Replica]
     tablets: dict[str, str] | None
+    is_full: bool
 
     @property
     def catalog(self) -> Replica | None:

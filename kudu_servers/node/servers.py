@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
@@ -35,10 +36,10 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.common.backoff import doubled_s
-from kudu_storage.errors import KuduStorageError
+from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command
-from kudu_storage.fs.file_system import server_instance
+from kudu_storage.fs.file_system import contents, server_instance
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER, TABLET_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.set_aside import set_aside
@@ -100,11 +101,17 @@ class NodeServers:
     def _is_alone(self) -> bool:
         return set(self._record.members or self._settings.peers.values()) <= {self._record.address}
 
+    def _is_lone_loss(self, name: str, error: KuduStorageError) -> bool:
+        """Whether a server has lost a file that no peer has. Without its instance file, it refuses the other ones."""
+        roots = self._roots(name)
+        is_refusal = isinstance(error, InvalidArgument) and bool(contents(roots.wal_root)) and not is_formatted(roots)
+        return self._is_alone and (is_loss(error) or is_refusal)
+
     def _has_replicas(self) -> bool:
         return any(self._roots(NODE_TSERVER).wal_root.glob(f"{TABLET_META}/*"))
 
     def _needs_own_catalog(self) -> bool:
-        return self._is_alone and self._has_replicas() and not is_formatted(self._roots(NODE_MASTER))
+        return self._is_alone and self._has_replicas() and not contents(self._roots(NODE_MASTER).wal_root)
 
     async def _is_given_up(self) -> bool:
         try:
@@ -150,12 +157,23 @@ class NodeServers:
     async def _run_tserver(self) -> None:
         record = self._record
         flags = self._settings.tserver_flags(self._directory, record.name, record.address, record.members)
-        async with TabletServer(**flags) as self._tserver:
-            try:
-                await self._until_failure(NODE_TSERVER, self._tserver)
-            finally:
-                self._tserver = None
-                self._replicas.clear()
+        try:
+            async with TabletServer(**flags) as self._tserver:
+                try:
+                    await self._until_failure(NODE_TSERVER, self._tserver)
+                finally:
+                    self._tserver = None
+                    self._replicas.clear()
+        except KuduStorageError as error:
+            self._advise_repair(error)
+            raise
+
+    def _advise_repair(self, error: BaseException) -> BaseException:
+        """A tablet server's own advice counts on other replicas."""
+        if isinstance(error, KuduStorageError) and self._is_lone_loss(NODE_TSERVER, error):
+            root = shlex.quote(str(self._roots(NODE_TSERVER).wal_root))
+            error.advice = f"stop the node, and run `kudu-storage repair {root}`, or restore a backup"
+        return error
 
     async def _run_master(self) -> None:
         if await in_thread(self._needs_own_catalog):        # The tablet server has to stop for that.
@@ -174,7 +192,7 @@ class NodeServers:
                     self._master = self._replication = None
                     task.cancel()
         except KuduStorageError as error:
-            if self._is_alone and is_loss(error):
+            if self._is_lone_loss(NODE_MASTER, error):
                 error.advice = (f"run `{erase_command(master.base.roots, force=True)}`; the node then rebuilds its "
                                 "catalog from its tablets")
             raise
@@ -210,8 +228,9 @@ class NodeServers:
         if tserver is not None:
             self._replicas.publish(tserver.manager)
             replicas |= replicas_of(tserver.manager, tserver.uuid)
-            troubles += [f"its replica of {one} has failed: {one.failure}"
+            troubles += [f"its replica of {one} has failed: {self._advise_repair(one.failure)}"
                          for one in tserver.manager.replicas.values() if one.failure is not None]
         tablets = None if leader is None else {tablet.id.decode(): table.name
                                                for table in leader.catalog.by_name.values() for tablet in table.tablets}
-        return Description(self._record.name, manager.cluster_id, troubles, callers, replicas, tablets)
+        return Description(self._record.name, manager.cluster_id, troubles, callers, replicas, tablets,
+                           is_full=master.base.space.shortage is not None)

@@ -96,6 +96,7 @@ class Survey:
                        for at, one in self.found.items() if at not in self.nodes}
         newest = _newest(self._replicas(CATALOG))
         self.members = [] if newest is None else sorted(node_address(at) for at in newest.peers.values() if at)
+        self.full = [at for at in self.members if at in self.nodes and self.nodes[at].is_full]
 
     def name(self, address: str) -> str:
         return self.nodes[address].name if address in self.nodes else self.names.get(address) or address
@@ -148,13 +149,14 @@ class Survey:
         return [tablet_id for tablet_id, quorum in self.quorums.items() if not has(tablet_id, quorum)]
 
     def is_ready(self, address: str) -> bool:
-        return self.leader is not None and address in self.members and not self.lacking(address)
+        return self.leader is not None and address in self.members and not self.lacking(address) \
+            and address not in self.full
 
     def status(self) -> NodeStatus:
         is_available = self.leader is not None and all(quorum.is_available for quorum in self.quorums.values())
         spare_count = min(quorum.spare_count for quorum in self.quorums.values()) if is_available else 0
         return NodeStatus(self.name(self.address), {self.name(at): at for at in self.members}, is_available,
-                          self.is_ready(self.address), spare_count, tuple(self._problems()))
+                          self.is_ready(self.address), max(spare_count - len(self.full), 0), tuple(self._problems()))
 
     def _problems(self) -> Iterator[str]:
         for at in dict.fromkeys([self.address, *(self.members or self.absent)]):
@@ -190,11 +192,14 @@ class Survey:
         lost = [tablet_id for tablet_id, quorum in self.quorums.items() if quorum.has_lost_majority]
         if lost:
             way_out = "Start the nodes that are down."
-            if self.address in self.quorums[CATALOG].survivors:
+            if self.address in (survivors := self.quorums[CATALOG].survivors):
                 way_out += f" If their files are lost for good, run {command('recover', self.directory)}."
+            elif survivors:
+                way_out += f" If their files are lost for good, see the status of node {self.name(min(survivors))}."
             yield f"Too few nodes run with {self.text_of(lost)}. {way_out}"
         if unseen := [tablet_id for tablet_id in self.tablets if self.quorums[tablet_id].newest is None]:
-            yield f"No node that responds runs a replica of {self.text_of(unseen)}."
+            yield (f"No node that responds runs a replica of {self.text_of(unseen)}. Drop a table whose files are lost "
+                   "for good, and restore it from a backup.")
         electing = [tablet_id for tablet_id, quorum in self.quorums.items() if quorum.newest and tablet_id not in lost
                     and not (self.leader if tablet_id == CATALOG else quorum.is_available)]
         if electing:

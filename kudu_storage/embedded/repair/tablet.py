@@ -32,6 +32,7 @@ from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, sole_voter_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import all_roots, server_instance
 from kudu_storage.fs.files import kinds
+from kudu_storage.fs.files.checked_json import load_record
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX, TabletFiles, segment_name
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.set_aside import link_aside, make_directories, remove_tree, set_aside_from_log
@@ -65,6 +66,11 @@ def tablet_steps(request: Request, files: TabletFiles, sources: contextlib.ExitS
     return _TabletRepair(request, files, superblock, sources).steps(reads_blocks)
 
 
+def _node_count(path: str) -> int | None:
+    """Return the size of the group that a node's record names."""
+    return load_record(kinds.NODE, path, lambda value: len(value["members"]), "the node's record")
+
+
 class _TabletRepair:
     def __init__(self, request: Request, files: TabletFiles, superblock: Superblock | None,
                  sources: contextlib.ExitStack) -> None:
@@ -89,7 +95,9 @@ class _TabletRepair:
         return steps
 
     def _is_sole(self) -> bool:
-        return self._is_embedded if self._cmeta is None else [one.uuid for one in self._cmeta.voters] == [self._uuid]
+        if self._cmeta is not None:
+            return [one.uuid for one in self._cmeta.voters] == [self._uuid]
+        return self._is_embedded or readable(_node_count, kinds.NODE.path(self._roots.wal_root.parent)) == 1
 
     def _is_remnant(self) -> bool:
         if self._files.log_dir is None and self._twin_exists():
