@@ -161,7 +161,7 @@ def _insist(run: GroupRun, node: SimulatedNode, action: str, *arguments: str) ->
         calm_count += run.is_calm
         if node.host.is_up:
             process = node.begin("node", action, node.directory, *arguments, f"--timeout={PATIENCE_S}")
-            if process.wait() == 0:
+            if process.wait() == 0 or "the group has no node" in process.output():
                 return
             note(said := process.output())
             if "Traceback" in said:

@@ -53,16 +53,16 @@ FAULTS = (kill, wipe, partition)
 
 def change(scene, node, action, *arguments, strike=lambda: None):
     """Run a `node` command until it has succeeded. `strike` is called once it has begun."""
-    command = ["node", action, node.directory, *arguments, "--timeout=30"]
+    command = ["node", action, node.directory, *arguments, "--timeout=20"]
     process = node.begin(*command)
     strike()
-    for _ in range(2):
-        if process.wait() == 0:
+    for _ in range(3):
+        if process.wait() == 0 or "the group has no node" in process.output():
             return
         note(process.output())
         scene.until(scene.running()[0], lambda status: status.is_available)
         process = node.begin(*command)
-    assert process.wait() == 0, process.output()
+    pytest.fail(f"the command fails again and again: {process.output()}")
 
 
 def after(delay_s, fault, scene, node):

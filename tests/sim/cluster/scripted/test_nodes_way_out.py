@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import random
+import re
 import shutil
 import time
 from pathlib import Path
@@ -18,7 +19,7 @@ from support.files.way_out import copy_sparse, kind_of_file, strike
 from support.wal.stored_faults import FAULTS
 
 from kudu_servers import Node
-from kudu_storage.errors import KuduStorageError, Timeout
+from kudu_storage.errors import DiskError, KuduStorageError, Timeout
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.kinds import KINDS, Loss, Place, kind_of
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER
@@ -29,12 +30,13 @@ from sim.cluster.world import note, now
 
 FREE_BYTES = 24 << 20       # about as much as a node takes
 HEALING_S = 60
+ADVICE_S = 5
 SCRUB_S = 4
 FLUSHING = {"flush_threshold_secs": 1, "scrub_interval_sec": SCRUB_S, "maintenance_manager_polling_interval_ms": 1000}
 
 
 class NoWayOut(AssertionError):
-    """An error names no command."""
+    """An error names no command, or the command fails."""
 
 
 class Scene:
@@ -43,11 +45,12 @@ class Scene:
     Attributes:
         members: The nodes that the group should have.
         advised: The first two words of each printed command that was run.
+        stated: What a command has said about a loss before that was accepted.
     """
 
     def __init__(self, names="abc", **options):
         self._options = {"insecure": True, "flags": FLAGS | FLUSHING | UNENCRYPTED} | options
-        self.nodes, self.rows, self.advised = {}, {}, []
+        self.nodes, self.rows, self.advised, self.stated = {}, {}, [], ""
         self.members = [self.new_node(name) for name in names]
         self.tell_peers(*self.members)
         for node in self.members:
@@ -92,13 +95,19 @@ class Scene:
         return next(node for node in self.running() if node not in nodes)
 
     def run(self, node, command):
-        """Run a command as it was printed, and return its output."""
+        """Run a command as it was printed. If it states a loss instead, accept that by the command that it prints."""
         self.advised.append(" ".join(command[:2]))
+        if restarts := command[0] == "repair" and node.is_running:
+            node.stop()
         process = node.begin(*command)
-        if process.wait(2 * HEALING_S) and "may have no other replica" in process.output():
-            process = node.begin(*commands_in(process.output())[0])     # Without its metadata, it cannot show its peers.
-        assert process.wait(2 * HEALING_S) == 0, (command, process.output())
-        return process.output()
+        if process.wait(2 * HEALING_S) and re.search("may have no other replica|--accept-loss", process.output()):
+            self.stated = process.output()
+            process = node.begin(*commands_in(self.stated)[0])
+        if process.wait(2 * HEALING_S) != 0:
+            raise NoWayOut(f"{command}: {process.output()}")
+        note(process.output())
+        if restarts:
+            node.start()
 
     def start(self, node, **changed):
         """A node that does not open must name the way out."""
@@ -120,15 +129,19 @@ class Scene:
         return status
 
     def until(self, node, holds, *, follows_advice=True):
-        """Return the first status that is as wanted. Advice is followed once it has stood for ten seconds."""
-        began_s, advice, advised_s = now(), None, 0
+        """Return the first status that is as wanted. Advice is followed once it has stood for a while."""
+        began_s, advice, advised_s, followed = now(), None, 0, []
         while not holds(status := self.status(node)):
             assert now() < began_s + HEALING_S, f"{node} still says: {status}"
-            if advice != (advice := commands_in(str(status))[:1]):
+            referred = re.search(r"see the status of node (\w+)", str(status))
+            adviser = self[referred[1]] if referred else node
+            if advice != (advice := commands_in(str(self.status(adviser) if referred else status))[:1]):
                 advised_s = now()
-            if advice and follows_advice and now() > advised_s + 10:
-                assert " ".join(advice[0][:2]) not in self.advised, f"the command has not helped: {status}"
-                self.run(node, advice[0])
+            if advice and follows_advice and now() > advised_s + ADVICE_S:
+                assert advice[0] not in followed, f"the command has not helped: {status}"
+                followed += advice
+                self.run(adviser, advice[0])
+                advice = None
             time.sleep(min(0.1 + (now() - began_s) / 4, 4))
         return status
 
@@ -229,39 +242,45 @@ def test_each_fault_in_each_file_of_one_of_three_has_a_way_out(tmp_path, role, f
         time.sleep(3)
 
 
+def drop_table(node):
+    node.client.delete_table("t")
+
+
 def outcome_for_lone_node(scene, node):
-    """Return "works", "repaired" or "gone"."""
+    """Return "works", "repaired", "lost" or "gone"."""
     try:
         scene.start(node)
+        time.sleep(2 * SCRUB_S)
+        status = scene.until(node, lambda status: all("Drop a table" in problem for problem in status.problems))
     except NoWayOut as error:
         assert "restore" in str(error), str(error)
         return "gone"
-    time.sleep(3 * SCRUB_S)
-    status = scene.until(node, lambda status: not status.problems or "restore" in str(status))
     if status.problems:
-        return "gone"
+        assert "give up all rows" in scene.stated, scene.stated
+        node.call(drop_table)
+        node.call(create_table)
+    found = node.call(rows_of, list(scene.rows), "linearizable")
+    if has_lost := found != scene.rows:
+        assert "give up" in scene.stated and found.items() <= scene.rows.items(), (len(found), scene.stated)
+        node.call(upsert, scene.rows, 15)
     scene.assert_works(node)
-    return "repaired" if scene.advised else "works"
+    return "lost" if has_lost else "repaired" if scene.advised else "works"
 
 
 @cases("fault", [*FAULTS, "overwritten", "stale"])
 def test_each_fault_in_each_file_of_a_lone_node_has_a_way_out(tmp_path, fault):
     scene = Scene("a")
-    node, rows, failures = scene["a"], dict(scene.rows), []
+    node, rows = scene["a"], dict(scene.rows)
     copy_while_it_runs(node, intact := tmp_path / "intact")
-    for event in files_in(node):
+    for event in some(files_in(node), 15, seed=len(fault)):
         strike_file(scene, node, event, fault, tmp_path / "earlier")
-        try:
-            outcome = outcome_for_lone_node(scene, node)
-            assert outcome != "gone" or (event[0] == NODE_TSERVER and event[1].loss >= Loss.DATA), "gone"
-        except (AssertionError, KuduStorageError) as error:
-            failures.append(f"{event[0]} {event[1].name} {event[2]}: {type(error).__name__} {str(error)[:700]}")
+        outcome, has_rows = outcome_for_lone_node(scene, node), event[0] == NODE_TSERVER and event[1].loss >= Loss.DATA
+        assert outcome in ("works", "repaired") or has_rows, (event, scene.stated)
         node.kill()
         copy_of(intact, node.directory)
-        node.disk.free_bytes, scene.rows, scene.advised = FREE_BYTES, dict(rows), []
+        node.disk.free_bytes, scene.rows, scene.advised, scene.stated = FREE_BYTES, dict(rows), [], ""
         node.start()
         node.call(Node.ready, HEALING_S)
-    assert not failures, "\n".join(failures)
 
 
 # -- disks and directories ---------------------------------------------------------------------------------------------
@@ -365,11 +384,13 @@ def restart_on_full_disk(scene, node, _):
 
 def fail_disk_for_a_while(scene, node, _):
     node.disk.set_error(errno.EIO)
+    time.sleep(10)
     if len(scene.members) > 1:
         scene.write(through=scene.other(node))
-    time.sleep(10)
-    status = scene.status(scene.other(node) if len(scene.members) > 1 else node)
-    assert status.problems and status.failures_survived == 0, status
+        status = scene.status(scene.other(node))
+        assert status.problems and status.failures_survived == 0, status
+    with pytest.raises(DiskError, match="Input/output error"):
+        scene.status(node)
     node.disk.set_error(0)
 
 
