@@ -159,7 +159,7 @@ def test_a_node_with_the_wrong_certificates_is_not_counted_on_and_says_so(tmp_pa
         other = certificates_in(tmp_path / "wrong", dated("other", 4_000_000_000))
         node.start(**{"tls": other} if slip == "of another authority" else {"tls": None, "insecure": True})
         scene.write(through=scene.other(node))
-        with pytest.raises(Timeout, match="certificate|TLS") as raised:
+        with pytest.raises(Timeout, match=r"certificate|TLS") as raised:
             node.call(Node.ready, 5)
         assert "node recover" not in str(raised.value)
         status = scene.status(scene.other(node))
