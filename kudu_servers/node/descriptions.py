@@ -15,7 +15,7 @@ from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.admin.single_server import CATALOG
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.servers import Servers
-from kudu_storage.errors import NoSuchMethod, RpcError
+from kudu_storage.errors import AuthenticationRefused, NoSuchMethod, RpcError, TlsRequired
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import Service
 
@@ -74,6 +74,10 @@ class Description:
         return self.replicas.get(CATALOG)
 
 
+class Distrust(str):
+    """Why a server that runs has given no description: it and this process do not accept each other."""
+
+
 def replicas_of(manager: TabletManager, uuid: str) -> dict[str, Replica]:
     found = {}
     for tablet in manager.tablets():
@@ -100,7 +104,8 @@ async def describe_all(servers: Servers, addresses: Iterable[str], timeout_s: fl
         except NoSuchMethod:
             return "the server at the next port is no node, or is still starting"
         except RpcError as error:
-            return error.detail.removeprefix(f"{_SERVICE}.Describe: ")
+            why = error.detail.removeprefix(f"{_SERVICE}.Describe: ")
+            return Distrust(why) if isinstance(error, AuthenticationRefused | TlsRequired) else why
         value = json.loads(bytes(reply.message))
         replicas = {tablet_id: _made(Replica, one) for tablet_id, one in value["replicas"].items()}
         return _made(Description, {**value, "replicas": replicas})

@@ -34,6 +34,8 @@ def objection(survey: Survey) -> str | None:
     """Return why there is nothing to recover, or None."""
     if survey.members and not _lost(survey):
         return "the group has not lost its majority"
+    if survey.distrusted:
+        return f"node {survey.name(survey.distrusted[0])} runs, so a recovery would split the group"
     return None if survey.address in survey.quorums[CATALOG].survivors else "this node has no catalog to go on from"
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from kudu_servers.node.descriptions import Description, Replica
+from kudu_servers.node.descriptions import Description, Distrust, Replica
 from kudu_servers.node.directory import command
 from kudu_servers.node.settings import node_address
 from kudu_storage.admin.single_server import CATALOG
@@ -96,6 +96,7 @@ class Survey:
                        for at, one in self.found.items() if at not in self.nodes}
         newest = _newest(self._replicas(CATALOG))
         self.members = [] if newest is None else sorted(node_address(at) for at in newest.peers.values() if at)
+        self.distrusted = [at for at in self.members if isinstance(self.found.get(at), Distrust)]
         self.full = [at for at in self.members if at in self.nodes and self.nodes[at].is_full]
 
     def name(self, address: str) -> str:
@@ -192,7 +193,9 @@ class Survey:
         lost = [tablet_id for tablet_id, quorum in self.quorums.items() if quorum.has_lost_majority]
         if lost:
             way_out = "Start the nodes that are down."
-            if self.address in (survivors := self.quorums[CATALOG].survivors):
+            if self.distrusted:
+                way_out = "Give all nodes a `tls` with which they accept each other."
+            elif self.address in (survivors := self.quorums[CATALOG].survivors):
                 way_out += f" If their files are lost for good, run {command('recover', self.directory)}."
             elif survivors:
                 way_out += f" If their files are lost for good, see the status of node {self.name(min(survivors))}."

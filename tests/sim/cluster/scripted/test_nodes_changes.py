@@ -162,6 +162,8 @@ def test_a_node_with_the_wrong_certificates_is_not_counted_on_and_says_so(tmp_pa
         with pytest.raises(Timeout, match=r"certificate|TLS") as raised:
             node.call(Node.ready, 5)
         assert "node recover" not in str(raised.value)
+        recovery = node.begin("node", "recover", node.directory, "--timeout=1")
+        assert recovery.wait() == 1 and "would split the group" in recovery.output()
         status = scene.status(scene.other(node))
         assert status.is_available and status.failures_survived == 0, status
         node.stop()
