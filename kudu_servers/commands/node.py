@@ -38,13 +38,13 @@ def run(directory: str, **options: Any) -> None:
     """Serve a node from this process, until SIGTERM or Ctrl-C.
 
     The programs that open DIR become its clients, and one of them serves it again when this command ends. An option
-    that is not given is as it was when DIR was last served. A new DIR needs --me.
+    that is not given follows the arguments of the program that has last opened DIR. A new DIR needs --me.
     """
     import logging
     import signal
 
     from kudu_servers.node.adoption import check_not_a_tablet
-    from kudu_servers.node.directory import read_record
+    from kudu_servers.node.directory import read_arguments
     from kudu_servers.node.home import Home
     from kudu_servers.node.settings import Settings
 
@@ -52,14 +52,14 @@ def run(directory: str, **options: Any) -> None:
     options["peers"] = _by_name("--peers", "a=db-1:7050", options["peers"].split(",")) if options["peers"] else None
     options["flags"] = _by_name("--flags", "max_cell_size_bytes=1048576", options["flags"]) or None
     given = {name: value for name, value in options.items() if value is not None}
-    record = read_record(directory)
-    if record is None and "me" not in given:        # A group of one would hide that the disk is empty.
+    arguments = read_arguments(directory)
+    if arguments is None and "me" not in given:        # A group of one would hide that the disk is empty.
         raise click.UsageError(f"no program has opened {directory} as a node yet; give --me and --peers")
-    settings = Settings(**given) if record is None else Settings.from_json(record.settings, **given)
+    settings = Settings.from_json(arguments or {}, **given)
     logging.basicConfig(level=logging.INFO, format="%(levelname).1s%(asctime)s %(module)s] %(message)s")
     stopping = {signal.SIGTERM, signal.SIGINT}
     signal.pthread_sigmask(signal.SIG_BLOCK, stopping)      # The servers' threads inherit this.
-    home = Home(directory, settings, check_not_a_tablet, is_dedicated=True)
+    home = Home(directory, settings, check_not_a_tablet, given)
     try:
         signal.sigwait(stopping)
     finally:
@@ -90,7 +90,7 @@ def status(directory: str) -> None:
 @_directory
 @_timeout(600)
 def ready(directory: str, timeout: float) -> None:
-    """Wait until a node has caught up, so that another one may be stopped."""
+    """Wait until a node has caught up. `node status` then says whether another one may be stopped."""
     _with_group(directory, lambda group: group.until_ready(timeout))
 
 
@@ -100,7 +100,9 @@ def ready(directory: str, timeout: float) -> None:
 def add(directory: str, timeout: float) -> None:
     """Add the running node in DIR to the group of its peers, and wait until it has caught up."""
     async def add_self(group: Group) -> str:
-        survey = await group.survey()
+        survey = await group.survey(2.0, *_stored_settings(directory).peers.values())
+        if survey.foreign and len(survey.members) == 1:
+            raise click.ClickException(f"this node has founded a group of its own.\n{survey.status()}")
         await group.add(name := survey.name(survey.address), survey.address, timeout)
         return name
 
@@ -146,14 +148,14 @@ def recover(directory: str, dry_run: bool, timeout: float) -> None:
 
 
 def _stored_settings(directory: str) -> Settings:
-    from kudu_servers.node.directory import read_record
+    from kudu_servers.node.directory import read_arguments
     from kudu_servers.node.settings import Settings
     from kudu_storage.errors import NotFound
 
-    if (record := read_record(directory)) is None:
+    if (arguments := read_arguments(directory)) is None:
         raise NotFound("no program has opened this directory as a node", path=directory,
                        advice="the path that Node.open() is given")
-    return Settings.from_json(record.settings)
+    return Settings.from_json(arguments)
 
 
 def _with_group(directory: str, work: Callable[[Group], Awaitable[_T]]) -> _T:

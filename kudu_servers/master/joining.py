@@ -38,7 +38,7 @@ _PAUSE_S_MIN: Final = 0.01
 _PAUSE_S_MAX: Final = 1.0
 _HEARTBEAT_WAIT_S: Final = 1.5      # Tablet servers retry their masters every second.
 _WARNING_INTERVAL_S: Final = 30.0
-_SAME_LIST: Final = "the same --master_addresses for all masters"
+SAME_LIST: Final = "the same --master_addresses for all masters"
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -108,12 +108,12 @@ class Joining:
             members = [survey.address_of(peer.permanent_uuid) or address_from(peer) for peer in leader.config.peers]
             if not self._group.fits([*members, own]):
                 raise InvalidArgument(f"the master at {leader.address} has a Raft configuration with different "
-                                      f"masters: {', '.join(members)}", advice=_SAME_LIST)
+                                      f"masters: {', '.join(members)}", advice=SAME_LIST)
         if not survey.unknown and not survey.configs:
             for one in survey.masters:
                 if one.listed is not None and spelled(one.listed) != spelled(listed):
                     raise InvalidArgument(f"the server at {one.address} has --master_addresses={','.join(one.listed)}, "
-                                          f"but this one has {','.join(listed)}", advice=_SAME_LIST)
+                                          f"but this one has {','.join(listed)}", advice=SAME_LIST)
 
     def _founding_config(self, survey: Survey, has_new_uuid: bool) -> pb.RaftConfigPB | None:
         """Return the initial configuration, if this master may start with an empty catalog (J1, J2)."""

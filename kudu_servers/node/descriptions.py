@@ -55,6 +55,7 @@ class Description:
     """One node.
 
     Attributes:
+        names: Those of the members that it knows, by address.
         callers: The addresses of the nodes that send heartbeats to its master.
         replicas: By tablet ID, including the catalog's.
         tablets: The names of the tables by tablet ID, if this node has the leader master.
@@ -62,6 +63,8 @@ class Description:
     """
 
     name: str
+    address: str
+    names: dict[str, str]
     cluster_id: str
     troubles: list[str]
     callers: list[str]

@@ -1,12 +1,14 @@
-"""A node's own files: its record, and the lock that says which process serves it. Does blocking I/O.
+"""A node's own files: its record, its arguments, and the lock that says which process serves it. Does blocking I/O.
 
  D1  The process that holds the serving byte runs the servers, and is the only one that writes the record.
  D2  `node run` also holds the dedicated byte. While it does, other processes give up the serving byte.
- D3  The record only repeats the arguments and the masters' Raft configuration, so a corrupt one counts as missing.
+ D3  Both files only repeat a program's arguments and the masters' Raft configuration. A corrupt one counts as missing.
 """
 from __future__ import annotations
 
+import contextlib
 import fcntl
+import json
 import os
 import shlex
 from collections.abc import Mapping
@@ -16,11 +18,11 @@ from typing import Any, Final
 
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common.disk_errors import disk_error
-from kudu_storage.errors import BadChecksum, BadFormat, DirectoryLocked
+from kudu_storage.errors import BadChecksum, BadFormat, DirectoryLocked, NoSpace
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.fs.files.checked_json import load_record, replace_record
-from kudu_storage.fs.files.kinds import NODE, NODE_LOCK
+from kudu_storage.fs.files.kinds import NODE, NODE_ARGUMENTS, NODE_LOCK
 from kudu_storage.fs.ownership import check_owner_of
 from kudu_storage.fs.set_aside import make_directories
 
@@ -33,14 +35,12 @@ class Record:
     """What the serving process tells the other processes, the commands and its successors.
 
     Attributes:
-        settings: The arguments with which the node was last served, as Settings.to_json() gives them.
         members: The names of the group's nodes by address. A name is empty until this node has learned it.
         trouble: Why the node's master does not run, which it cannot say itself.
     """
 
     name: str
     address: str
-    settings: Mapping[str, Any]
     members: Mapping[str, str] = field(default_factory=dict)
     trouble: str = ""
 
@@ -55,6 +55,21 @@ def read_record(directory: str) -> Record | None:
 
 def write_record(directory: str, record: Record) -> None:
     replace_record(NODE, NODE.path(directory), asdict(record), None, _PRIVATE)
+
+
+def read_arguments(directory: str) -> dict[str, Any] | None:
+    """Return those of the program that has last opened the node, for Settings.from_json(). Raises as read_record()."""
+    try:
+        return load_record(NODE_ARGUMENTS, NODE_ARGUMENTS.path(directory), dict, "the record of the node's arguments")
+    except (BadChecksum, BadFormat):      # D3
+        return None
+
+
+def write_arguments(directory: str, arguments: Mapping[str, Any]) -> None:
+    """A full disk does not keep a node from starting."""
+    if read_arguments(directory) != json.loads(json.dumps(arguments)):
+        with contextlib.suppress(NoSpace):
+            replace_record(NODE_ARGUMENTS, NODE_ARGUMENTS.path(directory), arguments, None, _PRIVATE)
 
 
 def command(action: str, directory: str, *arguments: str) -> str:

@@ -151,6 +151,9 @@ class Group:
 def _check_addition(survey: Survey, name: str, address: str) -> None:
     if address not in survey.members and len(survey.members) >= VOTERS_MAX:
         raise InvalidArgument(f"a group has at most {VOTERS_MAX} nodes")
+    if address in survey.nodes and survey.nodes[address].address != address:
+        raise InvalidArgument(f"the node at {address} has the address {survey.nodes[address].address} in its peers",
+                              advice="the same spelling")
     for other in survey.members:
         if other != address and survey.name(other) == name:
             raise InvalidArgument(f"the group has a node {name} at {other}",

@@ -11,11 +11,11 @@ import contextlib
 import inspect
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from consensus.transport.addresses import split_address
-from kudu_servers.node.directory import NodeLock, Record, read_record
+from kudu_servers.node.directory import NodeLock, Record, read_arguments, read_record, write_arguments
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.settings import Settings, master_address
 from kudu_servers.node.supervisor import Supervisor, claim, name_in
@@ -29,13 +29,16 @@ _RECORD_POLL_S = 0.01
 
 
 class Home:
-    """What a node's clients and tables know of it. `prepare` is called in each process before it joins."""
+    """What a node's clients and tables know of it. `prepare` is called in each process before it joins.
 
-    def __init__(self, directory: str, settings: Settings, prepare: Callable[[str], None], *,
-                 is_dedicated: bool = False) -> None:
+    See Supervisor for `overrides`.
+    """
+
+    def __init__(self, directory: str, settings: Settings, prepare: Callable[[str], None],
+                 overrides: Mapping[str, Any] | None = None) -> None:
         self.directory, self.settings, self.replicas = directory, settings, LocalReplicas()
         self.is_closed = False
-        self._is_dedicated, self._prepare = is_dedicated, prepare
+        self._overrides, self._prepare = overrides, prepare
         self._supervisor: Supervisor | None = None
         self._joined_pid = self._parent_pid = 0
         if (arbiter := _gunicorn_arbiter()) is None:
@@ -78,12 +81,15 @@ class Home:
         name_in(directory, settings, read_record(directory))
         self.replicas.clear()
         if not threads_are_greenlets():
-            self._supervisor = Supervisor(directory, settings, self.replicas, is_dedicated=self._is_dedicated)
+            self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides)
         else:       # H3
             with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock:
                 if lock.acquire():
                     claim(directory, settings)
         self._record = self._await_record()
+        # `node run` follows them. A script that gives none must not take the service's away.
+        if settings != Settings() or read_arguments(directory) is None:
+            write_arguments(directory, settings.to_json())
 
     def _await_record(self) -> Record:
         """The process that has won the lock writes it first of all."""

@@ -101,7 +101,7 @@ class Node:
         """Turn a stopped `Tablet`'s directory into a group's first node, without copying its rows, and start it.
 
         All machines may always call it. A node that was converted before only starts. One with an empty directory
-        refills itself from its `peers`, or waits to be added, but founds no group.
+        and other `peers` refills itself, or waits to be added, but founds no group.
 
         Args:
             path: The tablet's directory.
@@ -109,6 +109,7 @@ class Node:
             **arguments: Those of `open()`. The group has only this node until others are added, whatever `peers` says.
 
         Raises:
+            NotFound: The directory is empty, and there are no other `peers`.
             Unsupported: The tablet uses a feature that a group lacks. Nothing was changed.
         """
         def prepare(directory: str) -> None:
@@ -202,7 +203,9 @@ class Node:
 
     # -- the group -----------------------------------------------------------------------------------------------------
     def ready(self, timeout: Duration | None = None) -> None:
-        """Wait until this node has caught up, and is a voter of all tables. Another node may then be stopped.
+        """Wait until this node has caught up, and is a voter of all tables.
+
+        It does not wait for a node that is down. Before you stop another one, check `status().failures_survived`.
 
         Args:
             timeout: Seconds to wait. None means no limit, with a warning every 30 seconds.

@@ -23,9 +23,10 @@ from kudu_servers.base.directories import is_formatted
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.master.catalog_manager import is_loss
 from kudu_servers.master.group import placeholder_of
+from kudu_servers.master.joining import SAME_LIST
 from kudu_servers.master.server import Master
 from kudu_servers.node.descriptions import Description, describe_all, node_service, replicas_of
-from kudu_servers.node.directory import NodeLock, Record, read_record, write_record
+from kudu_servers.node.directory import Record, read_record, write_record
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.lone_catalog import rebuild_catalog
 from kudu_servers.node.replication import Replication
@@ -67,8 +68,8 @@ class NodeServers:
     def end(self) -> None:
         self._should_end.set()
 
-    async def run(self, lock: NodeLock) -> None:
-        """Serve until end(), or until another process should, or the directory has been replaced."""
+    async def run(self, may_go_on: Callable[[], bool]) -> None:
+        """Serve until end(), until `may_go_on()` is false in a thread, or until a server's files are gone."""
         if await self._is_given_up():       # S3
             paths = [os.path.join(self._directory, name) for name in (NODE_TSERVER, NODE_MASTER)]
             copy = await in_thread(set_aside, self._directory, "node", paths, Disk())
@@ -79,7 +80,7 @@ class NodeServers:
         tasks = [start_task(self._keep(NODE_TSERVER, self._run_tserver)),
                  start_task(self._keep(NODE_MASTER, self._run_master))]
         try:
-            while not self._should_end.is_set() and await in_thread(self._has_directory, lock):
+            while not self._should_end.is_set() and await in_thread(lambda: may_go_on() and self._has_files()):
                 await self._publish()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_TICK_S):
@@ -92,10 +93,10 @@ class NodeServers:
     def _roots(self, name: str) -> ServerRoots:
         return server_roots(os.path.join(self._directory, name), "", "")
 
-    def _has_directory(self, lock: NodeLock) -> bool:
+    def _has_files(self) -> bool:
         """A server whose files were deleted would go on acknowledging writes. Blocks."""
         running = [name for name, server in ((NODE_MASTER, self._master), (NODE_TSERVER, self._tserver)) if server]
-        return lock.may_serve and all(is_formatted(self._roots(name)) for name in running)
+        return all(is_formatted(self._roots(name)) for name in running)
 
     @property
     def _is_alone(self) -> bool:
@@ -192,7 +193,9 @@ class NodeServers:
                     self._master = self._replication = None
                     task.cancel()
         except KuduStorageError as error:
-            if self._is_lone_loss(NODE_MASTER, error):
+            if error.advice == SAME_LIST:
+                error.advice = "the same peers on all nodes of a new group"
+            elif self._is_lone_loss(NODE_MASTER, error):
                 error.advice = (f"run `{erase_command(master.base.roots, force=True)}`; the node then rebuilds its "
                                 "catalog from its tablets")
             raise
@@ -214,6 +217,8 @@ class NodeServers:
             await in_thread(self._store, record)
 
     def _store(self, record: Record) -> None:
+        if self._settings.tls is not None:
+            self._settings.tls.refresh()        # for its warning
         if read_record(self._directory) != record:
             write_record(self._directory, record)
 
@@ -224,7 +229,9 @@ class NodeServers:
         manager, leader = master.catalog_manager, master.leader
         replicas, troubles = replicas_of(master.manager, master.uuid), list(self._troubles.values())
         troubles += filter(None, [manager.trouble and f"its master is not ready: {manager.trouble}",
-                                  master.base.space.shortage])
+                                  master.base.space.shortage, self._settings.tls.warning if self._settings.tls else None])
+        if manager.tablet is None and not self._settings.may_found:
+            troubles.append("it was opened by from_tablet(), which founds no group; a new one needs Node.open()")
         if tserver is not None:
             self._replicas.publish(tserver.manager)
             replicas |= replicas_of(tserver.manager, tserver.uuid)
@@ -232,5 +239,5 @@ class NodeServers:
                          for one in tserver.manager.replicas.values() if one.failure is not None]
         tablets = None if leader is None else {tablet.id.decode(): table.name
                                                for table in leader.catalog.by_name.values() for tablet in table.tablets}
-        return Description(self._record.name, manager.cluster_id, troubles, callers, replicas, tablets,
-                           is_full=master.base.space.shortage is not None)
+        return Description(self._record.name, self._record.address, dict(self._record.members), manager.cluster_id,
+                           troubles, callers, replicas, tablets, is_full=master.base.space.shortage is not None)

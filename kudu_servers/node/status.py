@@ -97,10 +97,14 @@ class Survey:
         newest = _newest(self._replicas(CATALOG))
         self.members = [] if newest is None else sorted(node_address(at) for at in newest.peers.values() if at)
         self.distrusted = [at for at in self.members if isinstance(self.found.get(at), Distrust)]
+        self.foreign = [at for at in described if at not in self.nodes and at not in self.members]
         self.full = [at for at in self.members if at in self.nodes and self.nodes[at].is_full]
 
     def name(self, address: str) -> str:
-        return self.nodes[address].name if address in self.nodes else self.names.get(address) or address
+        if address in self.nodes:
+            return self.nodes[address].name
+        names = [one.names.get(address) for one in self.nodes.values()]
+        return next(filter(None, [*names, self.names.get(address)]), address)
 
     def _replicas(self, tablet_id: str) -> dict[str, Replica]:
         return {at: one.replicas[tablet_id] for at, one in self.nodes.items() if tablet_id in one.replicas}
@@ -165,11 +169,10 @@ class Survey:
                 yield f"Node {self.name(at)} does not respond: {self.absent[at]}."
             elif at in self.nodes:
                 yield from (f"Node {self.name(at)}: {trouble}." for trouble in self.nodes[at].troubles)
-        for at in self.absent.keys() - self.members if self.members else ():
-            if isinstance(self.found[at], Description):
-                yield (f"The node at {at} belongs to another group, which has other rows. If one of the groups was "
-                       "founded by mistake, start its nodes on empty directories; otherwise correct their peers.")
-        if not self.members:
+        for at in self.foreign:
+            yield (f"The node at {at} belongs to another group, which has other rows. If one of the groups was founded "
+                   "by mistake, start its nodes on empty directories; otherwise correct their peers.")
+        if self.nodes and not self.members:
             yield "No node that responds has a catalog. A new group starts once all of its nodes run."
         elif self.address not in self.members and self.leader is not None:
             yield from self._as_stranger()

@@ -3,18 +3,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 import os
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 from consensus.transport.addresses import split_address
 from kudu_servers.base.event_loop import ServerLoop
-from kudu_servers.node.directory import NodeLock, Record, read_record, write_record
+from kudu_servers.node.directory import NodeLock, Record, read_arguments, read_record, write_arguments, write_record
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.servers import NodeServers
 from kudu_servers.node.settings import DEFAULT_NAME, Settings
@@ -32,17 +32,21 @@ class Supervisor:
     """Serves the directory whenever no other process does, until stop() or the end of this process.
 
     If it serves at once, the constructor waits until the servers listen, and raises their error.
+
+    Args:
+        overrides: The options of `node run`. It takes all other arguments from the programs, also when those change.
     """
 
-    def __init__(self, directory: str, settings: Settings, replicas: LocalReplicas, *, is_dedicated: bool) -> None:
+    def __init__(self, directory: str, settings: Settings, replicas: LocalReplicas,
+                 overrides: Mapping[str, Any] | None) -> None:
         self._directory, self._settings, self._replicas = directory, settings, replicas
-        self._is_dedicated, self._pid = is_dedicated, os.getpid()
-        self._lock = NodeLock(directory, is_dedicated=is_dedicated)
+        self._overrides, self._is_dedicated, self._pid = overrides, overrides is not None, os.getpid()
+        self._lock = NodeLock(directory, is_dedicated=self._is_dedicated)
         self._should_stop = threading.Event()
         self._end_servers: Callable[[], object] = lambda: None
         self._first_attempt: Future[Exception | None] = Future()
         self._thread = threading.Thread(target=self._run, name="kudu-storage-node", daemon=True)
-        self.stop = Finalizer(self, self._stop)
+        self.stop = Finalizer(self, self._stop, is_early=True)      # A replica whose log is closed first would fail.
         try:
             self._thread.start()
             if (error := self._first_attempt.result()) is not None:
@@ -81,21 +85,29 @@ class Supervisor:
             former.close()
         if self._lock.acquire():
             try:
-                self._serve(claim(self._directory, self._settings))
+                if self._overrides is None or read_arguments(self._directory) is None:
+                    write_arguments(self._directory, self._settings.to_json())
+                arguments = read_arguments(self._directory)
+                if self._overrides is not None and arguments is not None:
+                    self._settings = Settings.from_json(arguments, **self._overrides)
+                self._serve(claim(self._directory, self._settings), partial(self._may_go_on, arguments))
             finally:
                 self._lock.release()
         elif not self._is_dedicated:
             self._note_attempt(None)
         self._should_stop.wait(_POLL_S)
 
-    def _serve(self, record: Record) -> None:
+    def _may_go_on(self, arguments: object) -> bool:
+        return self._lock.may_serve and (not self._is_dedicated or read_arguments(self._directory) == arguments)
+
+    def _serve(self, record: Record, may_go_on: Callable[[], bool]) -> None:
         loop = ServerLoop()
         loop.set_default_executor(LastingExecutor(_EXECUTOR_THREADS, "node"))
         servers = NodeServers(self._directory, self._settings, record, self._replicas, self._note_attempt)
         self._end_servers = lambda: loop.call_soon_threadsafe(servers.end)
         try:
             if not self._should_stop.is_set():
-                loop.run_until_complete(servers.run(self._lock))
+                loop.run_until_complete(servers.run(may_go_on))
         finally:
             for task in asyncio.all_tasks(loop):
                 task.cancel()
@@ -110,14 +122,14 @@ async def _until_idle() -> None:
 def name_in(directory: str, settings: Settings, record: Record | None) -> str:
     """Return the node's name. Raises InvalidArgument if the directory is that of another member of a group."""
     if record is not None and settings.me not in (None, record.name) \
-            and len(record.members or record.settings["peers"]) > 1:
+            and len(record.members or (read_arguments(directory) or {}).get("peers", ())) > 1:
         raise InvalidArgument(f"this directory belongs to node {record.name}, not to {settings.me}", path=directory,
                               advice=f"me={record.name!r}, or an empty directory")
     return settings.me or (DEFAULT_NAME if record is None else record.name)
 
 
 def claim(directory: str, settings: Settings) -> Record:
-    """Store the name, address and settings under which the lock's holder serves the directory."""
+    """Store the name and the address under which the lock's holder serves the directory."""
     before = read_record(directory)
     members = {} if before is None else dict(before.members)
     address = settings.address or (None if before is None else before.address)
@@ -126,7 +138,7 @@ def claim(directory: str, settings: Settings) -> Record:
     settings.bind_address(address)
     if before is not None and before.address in members:
         members[address] = members.pop(before.address)
-    record = Record(name_in(directory, settings, before), address, json.loads(json.dumps(settings.to_json())), members)
+    record = Record(name_in(directory, settings, before), address, members)
     if record != before:
         try:
             write_record(directory, record)

@@ -50,7 +50,7 @@ class Loaded(NamedTuple):
         return ServerTls(self.chain[0], self.serving, is_signed=True, mutual_context=self.serving)
 
 
-@unlisted("arguments", "calling", "check_server", "is_member", "loaded", "server_options")
+@unlisted("arguments", "calling", "check_server", "is_member", "loaded", "server_options", "warning")
 class Tls(metaclass=UnlistedInClass):
     """The certificates for mutual TLS, for the `tls=` of a `RaftReplica`, a cluster's client and `consensus.connect()`.
 
@@ -90,7 +90,7 @@ class Tls(metaclass=UnlistedInClass):
         self.server_options = ServerOptions(terms=self._terms)
         self._lock = PerProcess(threading.Lock)
         self._is_members = self._is_verified = False
-        self._warning = ""      # that was logged last
+        self.warning = ""       # that was logged last
         self._use(self._read())
 
     @property
@@ -122,9 +122,9 @@ class Tls(metaclass=UnlistedInClass):
             if time.time() >= self._warn_at:
                 verb = "expires" if time.time() < self._expires_at else "has expired"
                 warning += f"{self._expiring} {verb} at {_date(self._expires_at)}; replace its files"
-            if warning and warning != self._warning:
+            if warning and warning != self.warning:
                 _log.warning("%s", warning.removesuffix(". "))
-            self._warning = warning
+            self.warning = warning
 
     # -- the files -----------------------------------------------------------------------------------------------------
     def _read(self) -> list[bytes]:

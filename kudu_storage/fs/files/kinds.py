@@ -207,6 +207,8 @@ REMOVAL: Final = _kind(_ROOT, "removal/*", _E.RECORD, _L.OWNER,
 TRAIL: Final = _kind(_ROOT, "trail/*", _E.TEXT, _L.NOTHING, "Operators cannot read the replica's earlier events.")
 NODE: Final = _kind(_ROOT, "kudu-storage.node", _E.RECORD, _L.OWNER,
                     "A node needs its `me` and `peers` at its next start, which writes the file again.")
+NODE_ARGUMENTS: Final = _kind(_ROOT, "kudu-storage.node-arguments", _E.RECORD, _L.OWNER,
+                              "The `node` commands work again once a program has opened the node.")
 NODE_LOCK: Final = _kind(_ROOT, ".kudu-storage.node-lock", _E.NONE, _L.NOTHING, "The node restarts its servers.")
 
 # -- an archive --------------------------------------------------------------------------------------------------------

@@ -121,6 +121,9 @@ def test_a_first_node_that_has_founded_a_second_group_says_so(nodes):
     nodes.start("a", "a").ready(WAIT_S)
     nodes.start("b"), nodes.start("c")
     nodes.problem("a", "start its nodes on empty directories")
+    nodes.stop("a")
+    nodes.start("a")
+    assert "a group of its own" in refusal("node", "add", str(nodes.directory / "a"))
     nodes.wipe("a")
     nodes.start("a", "a")
     assert nodes.keys_on("a") == [0, 1, 2]
@@ -141,6 +144,17 @@ def test_a_removed_node_is_added_again_with_its_files(nodes):
     assert nodes.keys_on("c") == [0, 1, 2, 3]
 
 
+def test_a_node_is_replaced_under_its_name_by_the_commands_that_it_names(nodes):
+    nodes.found()
+    wait_until(lambda: all(nodes["a"]._home.record().members.values() or [""]))
+    nodes.wipe("c")
+    del nodes.addresses["c"]
+    nodes.start("c")
+    run_as_printed(nodes.problem("c", "has a node c at another address"))
+    run_as_printed(nodes.problem("c", "To add it"))
+    assert nodes.healthy_status("c").members == nodes.peers("abc") and nodes.keys_on("c") == [0, 1, 2]
+
+
 def test_changes_that_cannot_work_are_refused(nodes):
     nodes.found()
     node, unused = nodes["a"], nodes.peers("d")["d"]
@@ -149,6 +163,8 @@ def test_changes_that_cannot_work_are_refused(nodes):
     nodes.start("d", "ad")
     with pytest.raises(InvalidArgument, match="is called d, not e"):
         node.add("e", unused)
+    with pytest.raises(InvalidArgument, match="the same spelling"):
+        node.add("d", unused.replace("127.0.0.1", "localhost"))
     with pytest.raises(InvalidArgument, match="has a node b at"):
         node.add("b", unused)
     with pytest.raises(InvalidArgument, match="has no node 'd'"):

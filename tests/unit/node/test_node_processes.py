@@ -16,6 +16,7 @@ from support.waiting import WAIT_S, wait_until
 from support.web_servers import WebServer
 
 from kudu_servers import Node
+from kudu_storage.errors import RowInvalid
 
 pytestmark = pytest.mark.real_time
 PROLOGUE = """
@@ -47,6 +48,11 @@ def serves(node):
     return bool(node._home.replicas.readable)
 
 
+def takes_large_cell(table):
+    with contextlib.suppress(RowInvalid):
+        return table.upsert((0, "x" * 100_000)) is None
+
+
 def test_a_process_takes_over_from_one_that_is_killed(tmp_path):
     program = "Node.open('node').table('t', create=SCHEMA).insert((1, 'first')); print(flush=True); sys.stdin.read()"
     with running(tmp_path, "-c", PROLOGUE + program) as first:
@@ -68,6 +74,8 @@ def test_node_run_takes_the_directory_from_the_program_and_gives_it_back(tmp_pat
         with running(tmp_path, "-m", "kudu_storage", *command) as dedicated:
             wait_until(lambda: not serves(node))
             table.insert((1, "dedicated"))
+            with Node.open(tmp_path / "node", flags={"max_cell_size_bytes": 1 << 20}):      # a deploy
+                wait_until(lambda: takes_large_cell(table))
             second = subprocess.run([sys.executable, "-m", "kudu_storage", *command], capture_output=True, text=True,
                                     timeout=WAIT_S, check=False)
             assert second.returncode == 2 and "another `kudu-storage node run`" in second.stderr
@@ -109,6 +117,16 @@ def test_threads_and_atexit_functions_use_the_node_after_the_main_thread_has_end
     """) == ["written"]
     with Node.open(tmp_path / "node") as node:
         assert node.table("late").count() == 2
+
+
+def test_the_end_of_the_program_stops_the_servers_before_it_closes_their_logs(tmp_path):
+    assert output_of(tmp_path, """
+        from kudu_storage.process.process_end import Finalizer
+        node = Node.open("node")
+        node.table("t", create=SCHEMA)
+        node.ready()
+        newer_than_the_logs = Finalizer(node, lambda: print(len(node._home.replicas.readable)))
+    """) == ["0"]
 
 
 def test_a_program_under_gevent_names_the_command_that_serves_it(tmp_path):
