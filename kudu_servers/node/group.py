@@ -127,15 +127,15 @@ class Group:
     async def remove(self, name: str, timeout_s: float | None) -> None:
         address = None
         async for survey in self.surveys(f"removing node {name}", timeout_s):
+            is_known = address is not None or name in {*survey.members, *map(survey.name, survey.members)}
             # An interrupted removal may still be under way, and "no such node" would pass for its end.
-            if survey.leader is None or (address is None and _has_former_member(survey, name)):
+            if survey.leader is None or not (is_known or _is_settled(survey, None)):
                 continue
             address = address or _member_called(survey, name)
             if address in survey.members:
                 if _can_do_without(survey, address):
                     await self._remove_master(survey, survey.leader, address)
-            elif not any(address in quorum.newest.peers.values() for quorum in survey.quorums.values()
-                         if quorum.newest):
+            elif _is_settled(survey, address):
                 return
 
     async def _remove_master(self, survey: Survey, leader: str, address: str) -> None:
@@ -162,9 +162,10 @@ def _check_addition(survey: Survey, name: str, address: str) -> None:
                               advice="first start it on an empty directory, with this group's nodes among its peers")
 
 
-def _has_former_member(survey: Survey, name: str) -> bool:
-    return name not in {*survey.members, *map(survey.name, survey.members)} and any(
-        len(quorum.newest.voters) > len(survey.members) for quorum in survey.quorums.values() if quorum.newest)
+def _is_settled(survey: Survey, removed: str | None) -> bool:
+    """Whether the members alone run all tablets. Their configurations may have a node's former address."""
+    return all(quorum.newest and quorum.is_available and removed not in quorum.newest.peers.values()
+               and len(quorum.newest.voters) <= len(survey.members) for quorum in survey.quorums.values())
 
 
 def _member_called(survey: Survey, name: str) -> str:

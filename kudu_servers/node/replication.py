@@ -69,7 +69,7 @@ class Replication:
 
     async def _reconcile(self, leader: Leader, members: dict[str, bool]) -> None:
         for table in list(leader.catalog.by_name.values()):
-            leaving = [tablet for tablet in table.tablets if self._former_member_in(tablet, members)]
+            leaving = [tablet for tablet in table.tablets if self._former_members_in(tablet, members)]
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
             if table.entry.num_replicas != (factor := self._factor(leader, table, members)) and not leaving:      # F3
@@ -101,21 +101,26 @@ class Replication:
         for server in self._tservers.by_uuid.values():
             server.reported_term = 0
 
-    def _former_member_in(self, tablet: Tablet, members: dict[str, bool]) -> bytes | None:
-        """Return the server of a replica that the tablet can do without, because it is at no member's address."""
-        if len(tablet.known.members) <= len(members):       # So a node that is only changing its address is safe.
-            return None
+    def _former_members_in(self, tablet: Tablet, members: dict[str, bool]) -> list[bytes]:
+        """Return the servers of a tablet with too many replicas that are at no member's address, as far as is known."""
+        if len(tablet.known.members) <= len(members):
+            return []
         servers = self._tservers.by_uuid
-        return next((peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
-                     if address_from(peer).lower() not in members
-                     and (peer.permanent_uuid not in servers or _is_node(servers[peer.permanent_uuid]))), None)
+        return [peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
+                if address_from(peer).lower() not in members
+                and ((server := servers.get(peer.permanent_uuid)) is None
+                     or (_is_node(server) and _address(server) not in members))]
 
     async def _evict(self, leader: Leader, tablet: Tablet) -> None:
-        known, evicted = tablet.known, self._former_member_in(tablet, self.members())
+        known, members, servers = tablet.known, self.members(), self._tservers.by_uuid
+        former = self._former_members_in(tablet, members)
+        if len(former) > len(known.members) - len(members):     # One may be a member that has moved, and is silent.
+            former = [uuid for uuid in former if uuid in servers and servers[uuid].is_connected]
+        evicted = next(iter(former), None)
         voters = [peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
                   if peer.member_type == peer.VOTER and peer.permanent_uuid != evicted]
         running = [uuid for uuid in voters if uuid not in tablet.failed
-                   and (server := self._tservers.by_uuid.get(uuid)) is not None and not server.is_doubtful]
+                   and (server := servers.get(uuid)) is not None and not server.is_doubtful]
         if evicted is None or not is_majority(len(running), len(voters)) or not leader.retrying.can_reach(known.leader):
             return
         if evicted == known.leader:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from kudu_storage.errors import ClusterError, Timeout
+from kudu_storage.errors import ClusterError, TabletClosed, Timeout
 from sim.cluster.nodes import SimulatedNode, rows_of, upsert
 from sim.cluster.processes import ProcessEnded
 from sim.cluster.registry import Action
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PATIENCE_S = 120
 MEMBERS_MAX = 5
 ACTIONS: dict[str, Action] = {}
-_UNAVAILABLE = (ClusterError, Timeout, ProcessEnded)
+_UNAVAILABLE = (ClusterError, Timeout, TabletClosed, ProcessEnded)
 
 
 def _action(weight: float, *, is_fault: bool = True) -> Callable[[Callable], Callable]:

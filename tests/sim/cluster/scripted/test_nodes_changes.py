@@ -125,6 +125,22 @@ def test_a_node_changes_its_address_with_a_fault_in_the_middle(fault, victim, de
     assert not advised or ((fault, victim) == (wipe, "moved") and advised == ["node remove", "node add"])
 
 
+@cases("names, leaving", ["ab", "abc"], ["moved", "other"], quick=[("ab", "other")])
+def test_a_node_is_removed_right_after_one_has_moved(names, leaving):
+    """The tablet's configuration still has the former address."""
+    scene = Scene(names)
+    (moved := scene["a"]).stop()
+    moved.port += 10
+    scene.tell_peers(moved)
+    moved.start()
+    moved.call(Node.ready, 60)
+    node, through = (moved, scene["b"]) if leaving == "moved" else (scene["b"], moved)
+    remove(scene, node, through)
+    scene.assert_works(through)
+    assert not scene.go_on(through)
+    assert "the replica of tablet" not in Machines.current.log(through.name), "it was evicted"
+
+
 @cases("names, fault, delay_s", ["abc", "abcde"], FAULTS, [0.01, 0.05, 0.5, 2])
 def test_a_lost_majority_is_recovered_with_a_fault_in_the_middle(names, fault, delay_s):
     scene = Scene(names)
