@@ -114,14 +114,14 @@ class Replication:
     async def _evict(self, leader: Leader, tablet: Tablet) -> None:
         known, members, servers = tablet.known, self.members(), self._tservers.by_uuid
         former = self._former_members_in(tablet, members)
-        if len(former) > len(known.members) - len(members):     # One may be a member that has moved, and is silent.
-            former = [uuid for uuid in former if uuid in servers and servers[uuid].is_connected]
-        evicted = next(iter(former), None)
+        if not 0 < len(former) <= len(known.members) - len(members):    # One is a member that is changing its address.
+            return
+        evicted = former[0]
         voters = [peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
                   if peer.member_type == peer.VOTER and peer.permanent_uuid != evicted]
         running = [uuid for uuid in voters if uuid not in tablet.failed
                    and (server := servers.get(uuid)) is not None and not server.is_doubtful]
-        if evicted is None or not is_majority(len(running), len(voters)) or not leader.retrying.can_reach(known.leader):
+        if not is_majority(len(running), len(voters)) or not leader.retrying.can_reach(known.leader):
             return
         if evicted == known.leader:
             await leader.retrying.call(evicted, CONSENSUS, "LeaderStepDown", tablet_id=tablet.id, mode="GRACEFUL")

@@ -229,7 +229,8 @@ class NodeServers:
         manager, leader = master.catalog_manager, master.leader
         replicas, troubles = replicas_of(master.manager, master.uuid), list(self._troubles.values())
         troubles += filter(None, [manager.trouble and f"its master is not ready: {manager.trouble}",
-                                  master.base.space.shortage, self._settings.tls.warning if self._settings.tls else None])
+                                  master.base.space.shortage,
+                                  self._settings.tls.warning if self._settings.tls else None])
         if manager.tablet is None and not self._settings.may_found:
             troubles.append("it was opened by from_tablet(), which founds no group; a new one needs Node.open()")
         if tserver is not None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.real_kudu import oracle
+from support.servers.nodes import nodes  # noqa: F401
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -5,7 +5,6 @@ import json
 from pathlib import Path
 
 from support.real_kudu import oracle
-from support.servers.nodes import nodes  # noqa: F401
 
 
 def checksums_of_healthy(kudu, node, node_count):

@@ -13,6 +13,7 @@ import dataclasses
 import os
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
@@ -66,9 +67,9 @@ def tablet_steps(request: Request, files: TabletFiles, sources: contextlib.ExitS
     return _TabletRepair(request, files, superblock, sources).steps(reads_blocks)
 
 
-def _node_count(path: str) -> int | None:
+def _node_count(path: Path) -> int | None:
     """Return the size of the group that a node's record names."""
-    return load_record(kinds.NODE, path, lambda value: len(value["members"]), "the node's record")
+    return load_record(kinds.NODE, str(path), lambda value: len(value["members"]), "the node's record")
 
 
 class _TabletRepair:
@@ -97,7 +98,7 @@ class _TabletRepair:
     def _is_sole(self) -> bool:
         if self._cmeta is not None:
             return [one.uuid for one in self._cmeta.voters] == [self._uuid]
-        return self._is_embedded or readable(_node_count, kinds.NODE.path(self._roots.wal_root.parent)) == 1
+        return self._is_embedded or readable(_node_count, self._roots.wal_root.parent / kinds.NODE.name) == 1
 
     def _is_remnant(self) -> bool:
         if self._files.log_dir is None and self._twin_exists():
