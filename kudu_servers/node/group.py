@@ -128,7 +128,7 @@ class Group:
         address = None
         async for survey in self.surveys(f"removing node {name}", timeout_s):
             is_known = address is not None or name in {*survey.members, *map(survey.name, survey.members)}
-            # An interrupted removal may still be under way, and "no such node" would pass for its end.
+            # An interrupted removal may not have finished, and "no such node" would pass for its end.
             if survey.leader is None or not (is_known or _is_settled(survey, None)):
                 continue
             address = address or _member_called(survey, name)
