@@ -134,6 +134,12 @@ class Server(ABC):
     async def _start(self) -> None:
         """Start the server's components, and push their cleanup onto `_parts`."""
 
+    def check_directories(self) -> None:
+        """Raise the error of a data directory that has failed. The server uses that one again only after a restart."""
+        for directory in self._base.tenant.directories:
+            if directory.failure is not None:
+                raise directory.failure
+
     def _give_up(self, error: Exception) -> None:
         self.failure = error
         self.should_stop.set()

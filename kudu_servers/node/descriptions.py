@@ -28,7 +28,8 @@ class Replica:
     """A running replica of a tablet or of the catalog.
 
     Attributes:
-        peers, voters, config_index: Its committed Raft configuration, with the addresses by UUID.
+        peers, voters, config_index: Its committed Raft configuration, with the addresses by UUID. A follower gives
+            a pending one instead, because that decides the next election.
         healthy: The members that keep up with it, if it leads.
     """
 
@@ -60,6 +61,7 @@ class Description:
         replicas: By tablet ID, including the catalog's.
         tablets: The names of the tables by tablet ID, if this node has the leader master.
         is_full: Whether its disk is down to the reserve, so that it soon takes no more operations.
+        outsiders: The addresses of the cluster's tablet servers that are no nodes.
     """
 
     name: str
@@ -71,6 +73,7 @@ class Description:
     replicas: dict[str, Replica]
     tablets: dict[str, str] | None
     is_full: bool
+    outsiders: list[str]
 
     @property
     def catalog(self) -> Replica | None:
@@ -85,7 +88,7 @@ def replicas_of(manager: TabletManager, uuid: str) -> dict[str, Replica]:
     found = {}
     for tablet in manager.tablets():
         if (status := tablet.status()) is not None:
-            config = status.committed_config
+            config = (None if status.leader_id == uuid else status.pending_config) or status.committed_config
             found[tablet.tablet_id] = Replica(
                 uuid, printable(tablet.superblock.table_name), status.term, status.leader_id, list(status.last),
                 status.commit_index, tablet.rows.applied_index, tablet.has_caught_up,

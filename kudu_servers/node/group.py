@@ -129,13 +129,13 @@ class Group:
         async for survey in self.surveys(f"removing node {name}", timeout_s):
             is_known = address is not None or name in {*survey.members, *map(survey.name, survey.members)}
             # An interrupted removal may not have finished, and "no such node" would pass for its end.
-            if survey.leader is None or not (is_known or _is_settled(survey, None)):
+            if survey.leader is None or not (is_known or _is_settled(survey)):
                 continue
             address = address or _member_called(survey, name)
             if address in survey.members:
                 if _can_do_without(survey, address):
                     await self._remove_master(survey, survey.leader, address)
-            elif _is_settled(survey, address):
+            elif _is_settled(survey):
                 return
 
     async def _remove_master(self, survey: Survey, leader: str, address: str) -> None:
@@ -165,10 +165,10 @@ def _check_addition(survey: Survey, name: str, address: str) -> None:
                               advice="first start it on an empty directory, with this group's nodes among its peers")
 
 
-def _is_settled(survey: Survey, removed: str | None) -> bool:
-    """Whether the members alone run all tablets. Their configurations may have a node's former address."""
-    return all(quorum.newest and quorum.is_available and removed not in quorum.newest.peers.values()
-               and len(quorum.newest.voters) <= len(survey.members) for quorum in survey.quorums.values())
+def _is_settled(survey: Survey) -> bool:
+    """Whether each tablet is seen to need no former node. That waits for the address of a node that has moved."""
+    quorums, remaining = map(survey.quorums.__getitem__, survey.tablets), {"", *survey.members, *survey.outsiders}
+    return all(quorum.newest and {*quorum.newest.peers.values()} <= remaining for quorum in quorums)
 
 
 def _member_called(survey: Survey, name: str) -> str:

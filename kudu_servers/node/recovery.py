@@ -86,7 +86,7 @@ async def _has_placeholders(group: Group, survey: Survey, leader: str, given_up:
             await group.call(master_address(leader), CONSENSUS, "BulkChangeConfig", dest_uuid=catalog.uuid.encode(),
                              tablet_id=CATALOG.encode(), cas_config_opid_index=catalog.config_index,
                              config_changes=changes)
-            return True     # A node that runs without a catalog now takes its place again, under the same UUID.
+            given_up.clear()    # A node that runs without a catalog now takes its place again, under the same UUID.
     return not changes
 
 

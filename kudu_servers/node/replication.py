@@ -3,6 +3,7 @@
  F1  The replication factor is the number of members, including those that are still being added or refilled.
  F2  A node's tablet server gets replicas only while its master is a voter.
  F3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
+     If a member has no replica yet, the factor first rises by one, so that it gets one.
  F4  A new table does not wait for a node that is down. It starts on a majority of the voters, and then F1 applies.
 May not touch: files. Runs on the servers' event loop.
 """
@@ -51,6 +52,9 @@ class Replication:
         return {_address(server): server.machine.removeprefix(MACHINE_PREFIX)
                 for server in self._tservers.by_uuid.values() if _is_node(server) and server.is_connected}
 
+    def outsiders(self) -> list[str]:
+        return [_address(server) for server in self._tservers.by_uuid.values() if not _is_node(server)]
+
     def _admits(self, server: TServer) -> bool:
         return not _is_node(server) or self.members().get(_address(server), False)      # F2
 
@@ -69,10 +73,12 @@ class Replication:
 
     async def _reconcile(self, leader: Leader, members: dict[str, bool]) -> None:
         for table in list(leader.catalog.by_name.values()):
-            leaving = [tablet for tablet in table.tablets if self._former_members_in(tablet, members)]
+            outdated = [tablet for tablet in table.tablets if self._former_members_in(tablet, members)]
+            leaving = [tablet for tablet in outdated if len(tablet.known.members) > len(members)]
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
-            if table.entry.num_replicas != (factor := self._factor(leader, table, members)) and not leaving:      # F3
+            factor = self._factor(leader, table, members) + bool(outdated)
+            if table.entry.num_replicas != factor and not leaving:      # F3
                 await self._set_factor(leader, table, factor)
             if table.creating:
                 leader.due.set()
@@ -102,12 +108,10 @@ class Replication:
             server.reported_term = 0
 
     def _former_members_in(self, tablet: Tablet, members: dict[str, bool]) -> list[bytes]:
-        """Return the servers of a tablet with too many replicas that are at no member's address, as far as is known."""
-        if len(tablet.known.members) <= len(members):
-            return []
+        """Return the tablet's servers that are at no member's address, as far as this master knows."""
         servers = self._tservers.by_uuid
         return [peer.permanent_uuid for peer in tablet.entry.consensus_state.committed_config.peers
-                if address_from(peer).lower() not in members
+                if peer.last_known_addr.host and address_from(peer).lower() not in members
                 and ((server := servers.get(peer.permanent_uuid)) is None
                      or (_is_node(server) and _address(server) not in members))]
 

@@ -151,7 +151,11 @@ class NodeServers:
         self._unstarted.discard(name)
         if not self._unstarted:
             self._started(None)
-        await server.should_stop.wait()
+        while not server.should_stop.is_set():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_PAUSE_S_MAX):
+                    await server.should_stop.wait()
+            server.check_directories()      # It has only one.
         if server.failure is not None:
             raise server.failure
 
@@ -241,4 +245,5 @@ class NodeServers:
         tablets = None if leader is None else {tablet.id.decode(): table.name
                                                for table in leader.catalog.by_name.values() for tablet in table.tablets}
         return Description(self._record.name, self._record.address, dict(self._record.members), manager.cluster_id,
-                           troubles, callers, replicas, tablets, is_full=master.base.space.shortage is not None)
+                           troubles, callers, replicas, tablets, is_full=master.base.space.shortage is not None,
+                           outsiders=self._replication.outsiders())

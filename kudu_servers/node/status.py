@@ -98,6 +98,7 @@ class Survey:
         self.members = [] if newest is None else sorted(node_address(at) for at in newest.peers.values() if at)
         self.distrusted = [at for at in self.members if isinstance(self.found.get(at), Distrust)]
         self.foreign = [at for at in described if at not in self.nodes and at not in self.members]
+        self.outsiders = {at for one in self.nodes.values() for at in one.outsiders}
         self.full = [at for at in self.members if at in self.nodes and self.nodes[at].is_full]
 
     def name(self, address: str) -> str:
@@ -146,7 +147,7 @@ class Survey:
             if newest is None or not quorum.is_available or (own is not None and not own.leader):
                 return False
             if own is None:
-                return tablet_id != CATALOG and len(quorum.alive) >= len(self.members)
+                return bool(self.outsiders & {*newest.peers.values()}) and len(quorum.alive) >= len(self.members)
             # A predecessor that is still a voter would count against the majority at the next failure.
             has_predecessor = list(newest.peers.values()).count(newest.peers.get(own.uuid, "")) > 1
             return own.uuid in quorum.alive and own.uuid in own.voters and own.is_readable and not has_predecessor
