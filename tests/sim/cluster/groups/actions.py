@@ -158,8 +158,8 @@ def _insist(run: GroupRun, node: SimulatedNode, action: str, *arguments: str) ->
     """Repeat a `node` command until it succeeds, as it must once the faults are over."""
     calm_count = 0
     while calm_count < 2:
-        calm_count += run.is_calm
-        if node.host.is_up:
+        if node.is_running:
+            calm_count += run.is_calm
             process = node.begin("node", action, node.directory, *arguments, f"--timeout={PATIENCE_S}")
             if process.wait() == 0 or "the group has no node" in process.output():
                 return

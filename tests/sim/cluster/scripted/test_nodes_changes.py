@@ -59,10 +59,10 @@ def change(scene, node, action, *arguments, strike=lambda: None):
     for _ in range(3):
         if process.wait() == 0 or "the group has no node" in process.output():
             return
-        note(process.output())
+        note(said := process.output())
         scene.until(scene.running()[0], lambda status: status.is_available)
         process = node.begin(*command)
-    pytest.fail(f"the command fails again and again: {process.output()}")
+    pytest.fail(f"the command fails again and again: {said}")
 
 
 def after(delay_s, fault, scene, node):
@@ -153,8 +153,9 @@ def test_a_lost_majority_is_recovered_with_a_fault_in_the_middle(names, fault, d
     after(delay_s, fault, scene, node if fault is kill else victim)()
     process.wait()
     assert "even if they were acknowledged" in process.output() or fault is kill
-    scene.heal(node)
-    assert set(scene.go_on(node)) <= {"node recover"}
+    for one in scene.members:       # The lost nodes stay members only if the command has ended.
+        scene.heal(one)
+    assert set(scene.go_on(node)) <= {"node recover", "node add"}
 
 
 # -- options -----------------------------------------------------------------------------------------------------------
