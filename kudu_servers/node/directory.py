@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage.common.disk_errors import disk_error
+from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import BadChecksum, BadFormat, DirectoryLocked, NoSpace
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
@@ -86,14 +86,9 @@ class NodeLock:
     def __init__(self, directory: str, *, is_dedicated: bool) -> None:
         self._path, self._is_dedicated = NODE_LOCK.path(directory), is_dedicated
         check_owner_of(Path(NODE.path(directory)))
-        try:
-            try:
-                make_directories(directory, Disk())
-            except FileExistsError:     # Another process was faster.
-                os.makedirs(directory, exist_ok=True)
+        with disk_errors("cannot use this path as a node's directory", directory):
+            make_directories(directory, Disk())
             self._file = LockFile(self._path, os.O_RDWR | os.O_CREAT, _PRIVATE)
-        except OSError as error:
-            raise disk_error("cannot use this path as a node's directory", error, directory) from error
         if is_dedicated and not set_lock(self._file.fd, _DEDICATED_BYTE, fcntl.F_WRLCK):
             self._file.close()
             raise DirectoryLocked("another `kudu-storage node run` serves this directory", path=directory)

@@ -231,5 +231,9 @@ def remove_tree(top: str, disk: Disk) -> None:
 def make_directories(directory: str, disk: Disk) -> None:
     if not is_dir(directory):
         make_directories(os.path.dirname(directory), disk)
-        disk.make_dir(directory)
+        try:
+            disk.make_dir(directory)
+        except OSError:
+            if not is_dir(directory):       # Otherwise another process was faster.
+                raise
         disk.sync_dir(os.path.dirname(directory))

@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
+import os
 import pickle
 import socket
 
@@ -24,6 +25,7 @@ from kudu_storage.errors import (
     TabletClosed,
     Timeout,
 )
+from kudu_storage.fs import Disk
 
 
 @dataclasses.dataclass
@@ -213,6 +215,24 @@ def test_flags_reach_the_servers(tmp_path):
     with Node.open(tmp_path / "node", flags={"max_cell_size_bytes": 1 << 20}, memory_limit="64MiB") as node:
         node.table("t", create=SCHEMA).upsert((1, "x" * 500_000))
         assert len(node.table("t").get(1)["value"]) == 500_000
+
+
+def test_another_process_may_create_the_directories_at_the_same_time(tmp_path, monkeypatch):
+    class Overtaken(Disk):
+        def make_dir(self, path):
+            os.mkdir(path)
+            super().make_dir(path)
+
+    monkeypatch.setattr("kudu_servers.node.directory.Disk", Overtaken)
+    with Node.open(tmp_path / "data/node") as node:
+        node.ready(WAIT_S)
+        assert node.status().problems == ()
+
+
+def test_a_file_in_place_of_a_parent_directory_is_refused_with_the_reason(tmp_path):
+    (tmp_path / "file").touch()
+    with pytest.raises(OSError, match=r"File exists|Not a directory"):
+        Node.open(tmp_path / "file/node")
 
 
 def test_a_port_that_is_taken_fails_the_opening(tmp_path):
