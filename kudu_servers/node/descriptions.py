@@ -28,6 +28,7 @@ class Replica:
     """A running replica of a tablet or of the catalog.
 
     Attributes:
+        leader: None also if it has lost contact with the leader of its term.
         peers, voters, config_index: Its committed Raft configuration, with the addresses by UUID.
         healthy: The members that keep up with it, if it leads.
     """
@@ -85,9 +86,9 @@ def replicas_of(manager: TabletManager, uuid: str) -> dict[str, Replica]:
     found = {}
     for tablet in manager.tablets():
         if (status := tablet.status()) is not None:
-            config = status.committed_config
+            config, leader = status.committed_config, None if status.failed_elections else status.leader_id
             found[tablet.tablet_id] = Replica(
-                uuid, printable(tablet.superblock.table_name), status.term, status.leader_id, list(status.last),
+                uuid, printable(tablet.superblock.table_name), status.term, leader, list(status.last),
                 status.commit_index, tablet.rows.applied_index, tablet.has_caught_up,
                 {peer.peer_id: peer.address for peer in config.peers}, list(config.voters), config.opid_index,
                 [uuid, *(peer.peer_id for peer in status.peers if peer.health is Health.HEALTHY)])
