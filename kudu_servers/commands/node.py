@@ -91,7 +91,14 @@ def status(directory: str) -> None:
 @_timeout(600)
 def ready(directory: str, timeout: float) -> None:
     """Wait until a node has caught up. `node status` then says whether another one may be stopped."""
-    _with_group(directory, lambda group: group.until_ready(timeout))
+    import time
+
+    from kudu_servers.node.directory import read_arguments
+
+    ends_at = time.monotonic() + timeout
+    while read_arguments(directory) is None and time.monotonic() < ends_at:     # Its program may be starting.
+        time.sleep(0.1)
+    _with_group(directory, lambda group: group.until_ready(round(max(ends_at - time.monotonic(), 0), 1)))
 
 
 @click.command("add", cls=FlagCommand)

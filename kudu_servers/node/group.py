@@ -61,9 +61,10 @@ class Group:
         names[own] = record.name if record else settings.me or DEFAULT_NAME
         found = await describe_all(self._servers, filter(None, [own, *(record.members if record else ()), *also]),
                                    timeout_s)
-        if isinstance(found.get(own, ""), str):
-            found[own] = f"no process serves its directory, as {command('run', directory)} would" \
-                if not is_served(directory) else (record and record.trouble) or found.get(own, "it is starting")
+        if not is_served(directory):        # Whatever responds at its address is another node.
+            found[own] = f"no process serves its directory, as {command('run', directory)} would"
+        elif isinstance(found.get(own, ""), str):
+            found[own] = (record and record.trouble) or found.get(own, "it is starting")
         while True:
             survey = Survey(directory, own, names, found)
             more = {*survey.members, *(settings.peers.values() if survey.leader is None else ())} - found.keys()

@@ -47,8 +47,8 @@ def consequences(survey: Survey) -> Iterator[str]:
     yield f"The recovery gives up the copies of {survey.text_of(lost)} that these nodes may still have: {others}."
     yield ("Writes and alterations that only they have received are lost, even if they were acknowledged. Those that "
            "the remaining nodes have received are kept, even if they were not.")
-    yield ("They must not be running. Start them again only while a remaining node runs: they then set their files "
-           "aside, and refill themselves.")
+    yield ("Those that still have their files must not be running. Start them again only while a remaining node runs: "
+           "they then set their files aside, and refill themselves.")
     if without := [one for one in survey.tablets if not survey.quorums[one].survivors]:
         yield f"No remaining node has all rows of {survey.text_of(without)}. Drop them, and restore them from a backup."
 

@@ -4,7 +4,7 @@
  F2  A node's tablet server gets replicas only while its master is a voter.
  F3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
      If a member has no replica yet, the factor first rises by one, so that it gets one.
- F4  A new table does not wait for a node that is down. It starts on a majority of the voters, and then F1 applies.
+ F4  New tablets do not wait for a node that is down. They start on a majority of the voters, and then F1 applies.
 May not touch: files. Runs on the servers' event loop.
 """
 from __future__ import annotations
@@ -90,8 +90,8 @@ class Replication:
     def _factor(self, leader: Leader, table: Table, members: dict[str, bool]) -> int:
         if not table.creating:
             return len(members)
-        is_new = all(tablet.entry.state == TabletState.PREPARING for tablet in table.tablets)
-        if is_new and asyncio.get_running_loop().time() >= self._patient_until:     # F4
+        is_unplaced = any(tablet.entry.state == TabletState.PREPARING for tablet in table.creating)
+        if is_unplaced and asyncio.get_running_loop().time() >= self._patient_until:     # F4
             return min(len(members), max(majority_size(sum(members.values())), len(leader.tasks.candidates())))
         return int(table.entry.num_replicas)
 

@@ -114,7 +114,7 @@ class Survey:
         replicas = self._replicas(tablet_id)
         if (newest := _newest(replicas)) is None:
             return Quorum({}, None, set())
-        alive = {replica.uuid for replica in replicas.values()}
+        alive = {replica.uuid for replica in replicas.values() if replica.leader or not newest.leads}
         if newest.leads:
             if tablet_id != CATALOG:        # A tablet server that is no node may have joined the cluster.
                 alive.update(uuid for uuid, at in newest.peers.items() if at not in self.members)

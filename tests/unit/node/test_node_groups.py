@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+import threading
 from dataclasses import replace
 
 import pytest
@@ -55,6 +56,28 @@ def test_a_table_is_created_while_a_node_is_down(nodes):
     nodes.start("c").ready(WAIT_S)
     assert nodes["c"].table("new")._local.get(1) == (1, "one")
     assert nodes["c"].table("new").num_replicas == 3
+
+
+def test_a_range_is_added_while_a_node_is_down(nodes):
+    nodes.found()
+    ranges = Partitioning().set_range_partition_columns(["id"]).add_range_partition({"id": 0}, {"id": 10})
+    nodes["a"].table("ranged", create=SCHEMA, partitioning=ranges).insert((1, "first range"))
+    nodes.settle()
+    nodes.stop(*"abc")
+    client = nodes.start("a").client
+    nodes.start("b")
+    alterer = client.new_table_alterer(nodes["a"].table("ranged"))
+    alterer.add_range_partition({"id": 10}, {"id": 20})
+    alterer.alter().insert((11, "second range"))
+    nodes.start("c").ready(WAIT_S)
+    assert nodes["c"].table("ranged").count() == 2 and nodes.healthy_status("c").failures_survived == 1
+
+
+def test_the_command_ready_waits_for_a_program_that_has_yet_to_open_the_directory(nodes):
+    starting = threading.Timer(0.5, nodes.start, ("a", "a"))
+    starting.start()
+    succeeds("node", "ready", str(nodes.directory / "a"))
+    starting.join()
 
 
 def test_a_group_grows_from_one_to_five_and_shrinks_to_another_one(nodes):
