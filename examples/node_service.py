@@ -24,8 +24,7 @@ from fastapi import Depends, FastAPI, HTTPException, Path, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
 
-from kudu_servers import Node
-from kudu_servers.node.tables import AsyncNodeTable
+from kudu_servers import AsyncNodeTable, Node
 from kudu_storage import Tls, errors, schema_of
 
 NAME = os.environ.get("NODE_NAME", "local")

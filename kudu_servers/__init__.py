@@ -15,12 +15,14 @@ if TYPE_CHECKING:
     from kudu_servers.master.server import Master
     from kudu_servers.node.node import Node
     from kudu_servers.node.status import NodeStatus
+    from kudu_servers.node.tables import AsyncNodeTable, NodeTable
     from kudu_servers.tserver.server import TabletServer
 
-__all__ = ["LocalCluster", "Master", "Node", "NodeStatus", "TabletServer"]
+__all__ = ["AsyncNodeTable", "LocalCluster", "Master", "Node", "NodeStatus", "NodeTable", "TabletServer"]
 
 _LAZY = {"LocalCluster": "kudu_servers.local.cluster", "Master": "kudu_servers.master.server",
          "Node": "kudu_servers.node.node", "NodeStatus": "kudu_servers.node.status",
+         "NodeTable": "kudu_servers.node.tables", "AsyncNodeTable": "kudu_servers.node.tables",
          "TabletServer": "kudu_servers.tserver.server"}
 
 keep_importable(__name__)

@@ -2,7 +2,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
+import http.client
 import logging
 import os
 import pickle
@@ -233,6 +235,17 @@ def test_a_file_in_place_of_a_parent_directory_is_refused_with_the_reason(tmp_pa
     (tmp_path / "file").touch()
     with pytest.raises(OSError, match=r"File exists|Not a directory"):
         Node.open(tmp_path / "file/node")
+
+
+@pytest.mark.real_time
+def test_web_port_serves_the_pages_of_both_servers(tmp_path):
+    port = int(reserve_node_address().split(":")[1])
+    with Node.open(tmp_path / "node", web_port=port) as node:
+        node.ready(WAIT_S)
+        for one in (port, port + 1):
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", one, timeout=WAIT_S)) as connection:
+                connection.request("GET", "/metrics")
+                assert connection.getresponse().status == 200
 
 
 def test_a_port_that_is_taken_fails_the_opening(tmp_path):
