@@ -156,10 +156,11 @@ def _one(run: GroupRun, rng: random.Random, candidates: list[SimulatedNode]) -> 
 
 def _insist(run: GroupRun, node: SimulatedNode, action: str, *arguments: str) -> None:
     """Repeat a `node` command until it succeeds, as it must once the faults are over."""
-    calm_count = 0
-    while calm_count < 2:
+    said, faulty_s = f"{node} does not run", now()
+    while now() < faulty_s + 2 * PATIENCE_S:
+        if not run.is_calm:
+            faulty_s = now()
         if node.is_running:
-            calm_count += run.is_calm
             process = node.begin("node", action, node.directory, *arguments, f"--timeout={PATIENCE_S}")
             if process.wait() == 0 or "the group has no node" in process.output():
                 return
