@@ -107,10 +107,11 @@ def ready(directory: str, timeout: float) -> None:
 def add(directory: str, timeout: float) -> None:
     """Add the running node in DIR to the group of its peers, and wait until it has caught up."""
     async def add_self(group: Group) -> str:
+        survey = await group.survey()
+        await group.add(name := survey.name(survey.address), survey.address, timeout)
         survey = await group.survey(2.0, *_stored_settings(directory).peers.values())
         if survey.foreign and len(survey.members) == 1:
             raise click.ClickException(f"this node has founded a group of its own.\n{survey.status()}")
-        await group.add(name := survey.name(survey.address), survey.address, timeout)
         return name
 
     click.echo(f"Node {_with_group(directory, add_self)} is a member, and has caught up.")

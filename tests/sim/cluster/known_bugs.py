@@ -48,7 +48,7 @@ _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column f
         rows._auto_counter = max(map(highest_number, blocks_of_ids), default=0)
 """))
 _bug("second_cluster", "Empty masters take one that is opening its catalog for empty, and it accepts their group.",
-     ("kudu_servers/master/joining.py", "if not one.is_empty and one.config is None and", "if False and"),
+     ("kudu_servers/master/survey.py", "if not one.is_empty and one.config is None and", "if False and"),
      ("kudu_servers/master/joining.py", "any(one.term for one in survey.masters)", "False"),
      ("kudu_servers/master/peers.py", "if not members or uuid in members or uuid in self._confirmed:", "if True:"))
 
