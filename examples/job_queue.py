@@ -28,7 +28,7 @@ builder.add_column("id", kudu.string, nullable=False, primary_key=True)
 builder.add_column("body", kudu.string, nullable=False)
 builder.add_column("attempt", kudu.int64, nullable=False)
 builder.add_column("due", kudu.double)      # when the job may be leased next; NULL once it is done
-jobs = Tablet.open("data/jobs", create=builder.build(), allow_added_columns=True, shared=True)
+jobs = Tablet.open("data/jobs", create=builder.build(), evolve=True, shared=True)
 
 
 @require_http_methods(["PUT"])

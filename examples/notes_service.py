@@ -27,17 +27,12 @@ class Author(BaseModel):
     email: str | None = None
 
 
-class FirstNote(BaseModel):
-    """The fields of the service's first version, with which the table is created."""
+class Note(BaseModel):
+    """A later release may add a field with a default, which the notes that are already stored get too."""
 
     id: UUID = Field(default_factory=uuid4)
     text: str = ""
     author: Author | None = None
-
-
-class Note(FirstNote):
-    """Each later field has a default, which the notes that are already stored get too."""
-
     state: State = State.OPEN
     tags: list[str] = []
     due: datetime.datetime | None = None
@@ -48,32 +43,26 @@ class Page(BaseModel):
     next: str | None
 
 
-SCHEMA = schema_of(FirstNote, primary_key="id")
+SCHEMA = schema_of(Note, primary_key="id")
 notes: AsyncTableProtocol
 
 
 @asynccontextmanager
 async def embedded(path: str) -> AsyncGenerator[AsyncTableProtocol]:
-    async with AsyncTablet.open(path, create=SCHEMA, allow_added_columns=True, shared=True) as table:
+    async with AsyncTablet.open(path, create=SCHEMA, evolve=True, shared=True) as table:
         yield table
 
 
 @asynccontextmanager
 async def in_cluster(masters: str) -> AsyncGenerator[AsyncTableProtocol]:
     async with aio.connect(masters) as client:
-        try:
-            await client.create_table("notes", SCHEMA, Partitioning().add_hash_partitions("id", 4))
-        except errors.ClusterError:
-            if not await client.table_exists("notes"):
-                raise
-        yield await client.table("notes")
+        yield await client.evolve_table("notes", SCHEMA, Partitioning().add_hash_partitions("id", 4))
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
     global notes
-    async with embedded("data/notes") as table:         # or in_cluster("127.0.0.1:7051")
-        notes = await table.add_missing_columns(Note)
+    async with embedded("data/notes") as notes:         # or in_cluster("127.0.0.1:7051")
         yield
 
 

@@ -7,7 +7,7 @@ import math
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import cache
 from typing import Any, Final, Self, TypeVar
 
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
@@ -36,7 +36,7 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.common.arguments import directory, seconds
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, Unsupported
+from kudu_storage.errors import InvalidArgument, KuduNotFound, Unsupported
 from kudu_storage.fs.files.kinds import ADOPTION
 from kudu_storage.fs.files.layout import INSTANCE
 from kudu_storage.fs.files.presence import exists
@@ -153,7 +153,7 @@ class Node:
             return self._client
 
     def table(self, name: str, *, create: Schema | None = None, partitioning: Partitioning | None = None,
-              version_column: str | None = None, allow_added_columns: bool = False,
+              version_column: str | None = None, evolve: bool = False,
               consistency: Consistency = "linearizable", timeout: Duration | None = None) -> NodeTable:
         """Open a table, once a majority of the nodes runs. Each node has a replica of it.
 
@@ -163,7 +163,7 @@ class Node:
                 columns. Any number of processes may pass it at once.
             partitioning: How a new table is split into tablets. By default it has one.
             version_column: A column whose value an upsert must raise in order to replace a row.
-            allow_added_columns: Accept a table that has further columns after those of `create`, if they need no value.
+            evolve: Treat `create` as today's schema, and add the columns that the table lacks, as in `Tablet.open()`.
             consistency: The default of the table's lookups; see `NodeTable.get()`.
             timeout: Seconds to wait for the group. None means no limit, with a warning every 30 seconds.
 
@@ -172,7 +172,7 @@ class Node:
             InvalidArgument: The table differs from `create` or `version_column`.
             Timeout: The group was not available in time. The message says why.
         """
-        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, allow_added_columns, consistency)
+        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
         table_class = LocalTable if consistency == LOCAL else NodeTable
 
         @cache
@@ -192,10 +192,10 @@ class Node:
         return await client.start()
 
     async def async_table(self, name: str, *, create: Schema | None = None, partitioning: Partitioning | None = None,
-                          version_column: str | None = None, allow_added_columns: bool = False,
+                          version_column: str | None = None, evolve: bool = False,
                           consistency: Consistency = "linearizable", timeout: Duration | None = None) -> AsyncNodeTable:
         """Like `table()`, for the tasks of the running event loop."""
-        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, allow_added_columns, consistency)
+        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
         client = await self.async_client()
         info = await self._with_group(lambda group: wanted.open(client, group, seconds(timeout)))
         return (AsyncLocalTable if consistency == LOCAL else AsyncNodeTable)(client, info)
@@ -293,13 +293,13 @@ class _Wanted:
     schema: Schema | None
     partitioning: Partitioning | None
     version_column: str | None
-    allows_added: bool
+    evolves: bool
     consistency: str
 
     def __post_init__(self) -> None:
         check_consistency(self.consistency)
-        if self.schema is None and (self.partitioning is not None or self.allows_added):
-            raise InvalidArgument("partitioning and allow_added_columns need create")
+        if self.schema is None and (self.partitioning is not None or self.evolves):
+            raise InvalidArgument("partitioning and evolve need create")
 
     async def open(self, client: BaseClient, group: Group, timeout_s: float | None) -> TableInfo:
         deadline = Deadline(math.inf if timeout_s is None else timeout_s)
@@ -314,25 +314,18 @@ class _Wanted:
         raise AssertionError("the surveys end only by an error")
 
     async def _open_or_create(self, client: BaseClient) -> TableInfo:
-        opening = partial(client.cluster.open_table, self.name)
+        if self.schema is not None:
+            opening = client._evolve_table if self.evolves else client._open_or_create
+            return await opening(self.name, self.schema, self.partitioning or _one_tablet(), None, self.version_column)
         try:
-            return await opening(client._deadline())
+            return await client.cluster.open_table(self.name, client._deadline())
         except KuduNotFound as error:
-            if self.schema is None:
-                error.advice = "create=schema, to create it"
-                raise
-        try:
-            await client._create_table(self.name, self.schema, self.partitioning or _one_tablet(), None, None, None,
-                                       self.version_column, None)
-        except ClusterError:
-            if not await client.cluster.catalog.has_table(self.name, client._deadline()):    # Another was faster.
-                raise
-        return await opening(client._deadline())
+            error.advice = "create=schema, to create it"
+            raise
 
     def _checked(self, info: TableInfo) -> TableInfo:
-        if self.schema is not None:
-            check_same(info.schema, for_a_cluster(self.schema), None, allows_added=self.allows_added,
-                       advice="table() without create and then node.client.new_table_alterer(), or another name")
+        if self.schema is not None and not self.evolves:
+            check_same(info.schema, for_a_cluster(self.schema), None, advice="evolve=True, or another name")
         check_version_column(info.version_column, self.version_column, None)
         return info
 

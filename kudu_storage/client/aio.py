@@ -188,6 +188,11 @@ class Client(BaseClient):
                                  extra_configs)
         return await self.table(table_name)
 
+    async def evolve_table(self, table_name: str, schema: Schema, partitioning: Partitioning, *,
+                           n_replicas: int | None = None, version_column: str | None = None) -> Table:
+        """Open a table for today's schema of a program: create it, or add the columns that it lacks."""
+        return self._table_from(await self._evolve_table(table_name, schema, partitioning, n_replicas, version_column))
+
     def new_table_alterer(self, table: Table) -> TableAlterer:
         """Return a TableAlterer that collects alterations of the table."""
         return TableAlterer(table)

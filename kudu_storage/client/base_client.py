@@ -4,6 +4,7 @@ An operation is a coroutine here. One client runs it on its own event loop, and 
 """
 from __future__ import annotations
 
+import contextlib
 import datetime
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
@@ -12,6 +13,7 @@ from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import TabletServer
 from kudu_storage.client.locations import TabletServerInfo
 from kudu_storage.client.partitioning import Partitioning
@@ -19,9 +21,11 @@ from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.util import from_hybridtime
 from kudu_storage.common.listing import unlisted
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
+from kudu_storage.schema.comparison import check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_in
+from kudu_storage.table.evolution import alterations_for, for_a_new_table
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 if TYPE_CHECKING:
@@ -100,6 +104,28 @@ class BaseClient:
         schema = for_a_cluster(schema)
         await self.cluster.catalog.create(name, schema, partitioning.partitions(schema), self._deadline(),
                                           num_replicas=n_replicas, owner=owner, comment=comment, extra_configs=configs)
+
+    async def _open_or_create(self, name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None,
+                              version_column: str | None) -> TableInfo:
+        """Open a table whatever its columns are, or create it, although others may do so at the same time."""
+        with contextlib.suppress(KuduNotFound):
+            return await self.cluster.open_table(name, self._deadline())
+        try:
+            await self._create_table(name, schema, partitioning, n_replicas, None, None, version_column, None)
+        except ClusterError:
+            if not await self.cluster.catalog.has_table(name, self._deadline()):        # Otherwise another was faster.
+                raise
+        return await self.cluster.open_table(name, self._deadline())
+
+    async def _evolve_table(self, name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None,
+                            version_column: str | None) -> TableInfo:
+        if not isinstance(schema, Schema):
+            raise WrongType(f"schema must be the table's schema, not {schema!r:.80}", advice="schema_of(...)")
+        new = for_a_new_table(for_a_cluster(schema))
+        table = await self._open_or_create(name, new, partitioning, n_replicas, version_column)
+        check_version_column(table.version_column, version_column, None)
+        return await self.cluster.catalog.alter_as_needed(table, lambda found: alterations_for(found, schema),
+                                                          self._deadline())
 
     async def _table_names(self, containing: str | None, *, soft_deleted: bool) -> list[str]:
         found = await self.cluster.catalog.tables(self._deadline(), containing=containing or "",

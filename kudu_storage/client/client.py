@@ -220,6 +220,25 @@ class Client(BaseClient):
         self.run(self._create_table(table_name, schema, partitioning, n_replicas, owner, comment, version_column,
                                     extra_configs))
 
+    def evolve_table(self, table_name: str, schema: Schema, partitioning: Partitioning, *,
+                     n_replicas: int | None = None, version_column: str | None = None) -> Table:
+        """Open a table for today's schema of a program, as `Tablet.open()` does with `evolve=True`.
+
+        It creates the table, or adds the columns that it lacks. Any number of processes may call it at once.
+
+        Args:
+            table_name: The name of the table.
+            schema: Today's schema, from `schema_of()` or `schema_builder()`.
+            partitioning: The partitioning of a new table.
+            n_replicas: The replication factor of a new table. The default is the master's setting.
+            version_column: The version column of a new table. An existing one must already have it.
+
+        Raises:
+            InvalidArgument: The table cannot come to fit the schema. The message has the column and the steps to take.
+        """
+        return self.table_from(self.run(self._evolve_table(table_name, schema, partitioning, n_replicas,
+                                                           version_column)))
+
     def delete_table(self, table_name: str) -> None:
         """Drop a table with all its rows. Raises KuduNotFound if it does not exist."""
         self._admin(lambda deadline: self.cluster.catalog.delete(table_name, deadline))

@@ -16,6 +16,7 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.partial_row import PartialRow, StrictRow
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.row_codec import RowOp
@@ -139,7 +140,7 @@ class OpenTable:
 
     async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
         deadline = Deadline(required_timeout(timeout, "an alteration"))
-        return await cluster.catalog.add_columns(self.info, lambda schema: missing_columns(schema, columns), deadline)
+        return await cluster.catalog.alter_as_needed(self.info, lambda found: missing_columns(found, columns), deadline)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""
@@ -148,7 +149,7 @@ class OpenTable:
     def __getitem__(self, key: str | int) -> Column:
         if isinstance(key, int):
             return Column(self, self.info.schema.columns[key])
-        position = self.info.schema.find(key)
+        position = position_of_field(self.info.schema, key)
         if position is None:
             raise KeyError(key)
         return Column(self, self.info.schema.columns[position])

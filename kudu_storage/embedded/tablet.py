@@ -4,6 +4,7 @@ backends/base.py declares what a backend does, and write_path.py has the steps o
 """
 from __future__ import annotations
 
+import contextlib
 import datetime
 import os
 import weakref
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Never, Self
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.backup_results import BackupResult, Progress
@@ -55,10 +57,12 @@ from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.query.scannable import Scannable
-from kudu_storage.schema.alterer import SchemaAlterer, adding
+from kudu_storage.schema.alterer import SchemaAlterer, planned
 from kudu_storage.schema.comparison import check_same, wanted_schema
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.evolution import Alterations, alterations_for, for_a_new_table
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.methods import BlockingTable
 from kudu_storage.table.missing_columns import Columns, missing_columns
@@ -87,6 +91,7 @@ if TYPE_CHECKING:
     from kudu_storage.query.source import Source
     from kudu_storage.table.protocols import TableProtocol
 
+_log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
 _Path = str | os.PathLike[str]
 
 
@@ -191,7 +196,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
              disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
-             allow_added_columns: bool = False,
+             allow_added_columns: bool = False, evolve: bool = False,
              key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
              ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
              history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
@@ -220,7 +225,10 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                 them must pass it, and the same `durability`.
             timeout: With `shared`, the seconds to wait for the process that has the tablet open; None means no limit.
             allow_added_columns: The table may have more columns than `create`, if they are nullable or have defaults.
-                So a program still starts after a newer version of it has altered the table.
+                `evolve` includes this.
+            evolve: Treat `create` as today's schema of a program that changes: add the columns that the table lacks,
+                find renamed fields by their aliases, and accept the columns of other releases. A change that cannot
+                work is refused, and nothing is altered. Any number of processes may pass it at once.
             key: 32 secret bytes with which new directories are encrypted. All their tablets then need them.
             maintenance: With "background", the default, flushes, compactions and log GC run by themselves, and
                 writers wait when the memory budget is exhausted. With "manual", nothing runs by itself.
@@ -261,15 +269,16 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         options = given_options(locals(), unknown)
         notice_fork()
         wait_for_cancelled_openings(path)
-        check_options(options, None if allow_added_columns is True else create)     # They may name added columns.
+        check_options(options, None if allow_added_columns or evolve else create)       # They may name other columns.
         schema = wanted_schema(create)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if not isinstance(read_only, bool):
             raise WrongType(f"read_only must be a bool, not {read_only!r:.80}", advice="True or False")
         check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
-        check_types(allow_added_columns=(allow_added_columns, bool))
-        if allow_added_columns and schema is None:
-            raise InvalidArgument("allow_added_columns has no effect without create", advice="create=schema")
+        check_types(allow_added_columns=(allow_added_columns, bool), evolve=(evolve, bool))
+        if (allow_added_columns or evolve) and schema is None:
+            raise InvalidArgument(f"{'evolve' if evolve else 'allow_added_columns'} has no effect without create",
+                                  advice="create=schema")
         if not read_only:
             check_not_a_node(roots.wal_root)
         elif node_roots(roots.wal_root):
@@ -277,9 +286,11 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         with advising(roots, table_name, provider := provider_of(options.get("key"))):
             roots.unlock(provider)
             if not read_only:
-                check_before_opening(roots, tablet_id, table_name, options, schema, allows_added=allow_added_columns)
-            if allow_added_columns and schema and not read_only:
-                return _open_with_added_columns(schema, lambda: find(roots, tablet_id, table_name), partial(
+                check_before_opening(roots, tablet_id, table_name, options, schema, allows_added=allow_added_columns,
+                                     evolves=evolve)
+            if (allow_added_columns or evolve) and schema and not read_only:
+                open_changed = _open_evolved if evolve else _open_with_added_columns
+                return open_changed(schema, lambda: find(roots, tablet_id, table_name), partial(
                     cls.open, path, tablet_id=tablet_id, table_name=table_name, fs_data_dirs=fs_data_dirs,
                     fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, **options))
             if shared:
@@ -598,13 +609,14 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         return backend.alter(alterer, seconds(timeout))
 
     def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        return self._alter_as_needed(lambda schema: missing_columns(schema, columns), timeout)
+
+    def _alter_as_needed(self, plan: Callable[[Schema], Alterations], timeout: Duration | None) -> Self:
         with self._backend.limited(timeout):
-            while missing := missing_columns(schema := self.schema, columns):
-                try:
-                    self.alter(adding(missing), timeout=timeout)
-                except InvalidArgument:
-                    if self.schema == schema:       # Otherwise another thread or process may have added one of them.
-                        raise
+            if not (needed := plan(self.schema)).is_empty:
+                self.alter(planned(lambda schema: plan(schema)[:2]), timeout=timeout)
+        for warning in needed.warnings:
+            _log.warning("tablet %s: %s", self.tablet_id, warning)
         return self
 
     def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration | None = None) -> None:
@@ -740,7 +752,7 @@ SharedTablet.__module__ = "kudu_storage.embedded.shared.tablet"     # Workers of
 
 
 def column_of(schema: Schema, column: str | int) -> Column:
-    position = schema.find(column) if isinstance(column, str) else whole_number(column, "a column index")
+    position = position_of_field(schema, column) if isinstance(column, str) else whole_number(column, "a column index")
     if position is None or not 0 <= position < len(schema):
         raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(schema.names)}")
     return Column(schema.columns[position])
@@ -763,18 +775,36 @@ def _open_read_only(roots: ServerRoots, tablet_id: str | None, table_name: str |
     return view
 
 
-def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None],
-                             open_tablet: partial[Tablet]) -> Tablet:
+def _open_or_create(schema: Schema, find_id: Callable[[], str | None], open_tablet: partial[Tablet]) -> Tablet:
+    """Open a table whatever its columns are, or create it with these."""
     if (found := find_id()) is None:
         try:
             return open_tablet(create=schema)
         except InvalidArgument:
             if (found := find_id()) is None:        # Otherwise another process has created the table meanwhile.
                 raise
-    tablet = open_tablet(tablet_id=found, table_name=None)
-    try:
+    return open_tablet(tablet_id=found, table_name=None)
+
+
+def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None],
+                             open_tablet: partial[Tablet]) -> Tablet:
+    with contextlib.ExitStack() as undo:
+        tablet = undo.enter_context(_open_or_create(schema, find_id, open_tablet))
         check_same(tablet.schema, schema, tablet.path, allows_added=True)
-    except BaseException:
-        tablet.close()
-        raise
+        undo.pop_all()
+    return tablet
+
+
+def _open_evolved(schema: Schema, find_id: Callable[[], str | None], open_tablet: partial[Tablet]) -> Tablet:
+    with contextlib.ExitStack() as undo:
+        try:
+            tablet = undo.enter_context(_open_or_create(for_a_new_table(schema), find_id, open_tablet))
+        except InvalidArgument:
+            if open_tablet.keywords.get("ttl") is None or find_id() is None:
+                raise
+            _open_evolved(schema, find_id, partial(open_tablet, ttl=None)).close()      # It may lack the ttl's column.
+            tablet = undo.enter_context(_open_or_create(schema, find_id, open_tablet))
+        tablet._alter_as_needed(lambda found: alterations_for(found, schema, tablet.path),
+                                open_tablet.keywords["timeout"])
+        undo.pop_all()
     return tablet

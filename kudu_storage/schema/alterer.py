@@ -13,7 +13,7 @@ A3  A column keeps its id when it is renamed. A new column gets an id above all 
 """
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -184,10 +184,18 @@ class SchemaAlterer:
         return Schema(tuple(columns))
 
 
-def adding(added: list[ColumnSchema]) -> SchemaAlterer:
-    """Return the alteration that adds these columns."""
+def planned(plan: Callable[[Schema], tuple[Sequence[ColumnSchema], Sequence[ColumnSchema]]]) -> SchemaAlterer:
+    """Return an alteration that is planned from the schema that it alters, so that no other can come between.
+
+    `plan` returns the columns to add, and those that replace the columns of their names.
+    """
+    def step(columns: list[ColumnSchema], next_id: Callable[[], int]) -> list[ColumnSchema]:
+        added, changed = plan(Schema(tuple(columns)))
+        by_name = {column.name: column for column in changed}
+        return [*(by_name.get(one.name, one) for one in columns), *(_added(columns, one, next_id) for one in added)]
+
     alterer = SchemaAlterer()
-    alterer._steps.append(lambda columns, next_id: [*columns, *(_added(columns, one, next_id) for one in added)])
+    alterer._steps.append(step)
     return alterer
 
 

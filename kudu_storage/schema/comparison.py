@@ -2,9 +2,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text, debug_text
+from kudu_storage.schema.declarations import TEXT, declared
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _DIFFERENCES_SHOWN = 5
@@ -21,15 +23,17 @@ def wanted_schema(create: object) -> Schema | None:
 
 
 def check_same(there: Schema, wanted: Schema, path: str | None, *, allows_added: bool = False,
-               advice: str = "open() without create and then new_table_alterer(), or another table_name") -> None:
+               advice: str = "evolve=True, or open() without create and then new_table_alterer(), or another table_name"
+               ) -> None:
     """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ.
 
-    With `allows_added`, the table may have further columns that need no value, after those that are wanted.
+    With `allows_added`, the table may have further columns that need no value, after those that are wanted. The default
+    of a field that is stored as JSON may then differ too, because a nested class may have gained a field.
     """
     names = list(there.names)
     while allows_added and wanted.find(names[-1]) is None and _is_optional(there.columns[len(names) - 1]):
         names.pop()
-    found = list(_differences(there, names, wanted))
+    found = list(_differences(there, names, wanted, allows_added))
     if found:
         shown = "; ".join(found[:_DIFFERENCES_SHOWN])
         more = f"; and {len(found) - _DIFFERENCES_SHOWN} more" if len(found) > _DIFFERENCES_SHOWN else ""
@@ -49,9 +53,11 @@ def _is_optional(column: ColumnSchema) -> bool:
     return not column.is_key and (column.nullable or column.write_default is not None)
 
 
-def _differences(there: Schema, names: list[str], wanted: Schema) -> Iterator[str]:
+def _differences(there: Schema, names: list[str], wanted: Schema, allows_added: bool) -> Iterator[str]:
     for column in wanted:
         place = there.find(column.name)
+        if place is not None and allows_added and declared(wanted, column.name).holds not in (None, TEXT):
+            column = replace(column, write_default=there.columns[place].write_default)
         has = None if place is None else _text(there.columns[place])
         if has is None:
             yield f"it has no column {column.name!r}"

@@ -7,9 +7,11 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.declarations import ARRAYS, JSON, OBJECTS, TEXT, Declaration
 from kudu_storage.schema.field_types import FieldType, fields_of
 from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.evolution import ANOTHER_FIELD
 
 # A subclass comes before its base.
 _TYPES: Final = {bool: "bool", int: "int64", float: "double", str: "string", bytes: "binary",
@@ -31,6 +33,30 @@ def columns_of(cls: type, types: Mapping[str, str], existing: Schema) -> tuple[d
         is_complete = field.type.is_optional or str(text).lower().endswith((" key", " null"))
         columns[name] = text if is_complete else f"{text} not null"
     return columns, {name: stored_value(field, field.default) for name, field in fields.items()}
+
+
+def check_defaults_of_none(cls: type, existing: Schema) -> None:
+    """Raise InvalidArgument if a field is None by default, although its column is not nullable."""
+    for field in fields_of(cls):
+        if field.type.form != "any" and field.type.is_optional and not field.is_required and field.default is None:
+            position = existing.find(name := column_of(field, existing))
+            if position is not None and not (existing.columns[position].nullable or existing.columns[position].is_key):
+                raise InvalidArgument(f"field {field.name!r} is None by default, but column {name!r} is not nullable",
+                                      advice=f"keep field {field.name!r} as it was, {ANOTHER_FIELD}")
+
+
+def declarations_of(cls: type) -> dict[str, Declaration]:
+    """Return what each field declares beyond the type of its column."""
+    return {field.name: Declaration((field.name, *field.aliases), _holds(field.type)) for field in fields_of(cls)}
+
+
+def _holds(kind: FieldType) -> str | None:
+    if not kind.is_json:
+        return TEXT if _column_type(kind) == "string" else None
+    if kind.form in ("list", "tuple"):
+        return ARRAYS
+    is_root = getattr(kind.cls, "__pydantic_root_model__", False)
+    return OBJECTS if kind.form in ("dict", "object") and not is_root else JSON
 
 
 def _column_type(kind: FieldType) -> str | None:

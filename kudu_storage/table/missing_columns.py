@@ -7,12 +7,13 @@ from typing import Any
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.table.evolution import Alterations, addable
 from kudu_storage.table.schemas import column_specs
 
 Columns = Mapping[str, str] | Schema | type[Any]
 
 
-def missing_columns(schema: Schema, columns: Columns) -> list[ColumnSchema]:
+def missing_columns(schema: Schema, columns: Columns) -> Alterations:
     """Return the columns that the schema lacks. Raises InvalidArgument if it cannot come to have all of them."""
     missing = []
     for column in _wanted(schema, columns):
@@ -22,12 +23,9 @@ def missing_columns(schema: Schema, columns: Columns) -> list[ColumnSchema]:
                                       advice="another name, because the type of a column cannot be changed")
         elif column.is_key:
             raise InvalidArgument(f"column {column.name!r}: the primary key of an existing table cannot be changed")
-        elif not column.nullable and column.read_default is None:
-            raise InvalidArgument(f"new column {column.name!r} is not nullable, so it needs a default for the existing "
-                                  "rows", advice="a constant default, or a type that allows None")
         else:
-            missing.append(column)
-    return missing
+            missing.append(addable(column))
+    return Alterations(tuple(missing))
 
 
 def _wanted(schema: Schema, columns: Columns) -> list[ColumnSchema]:
@@ -35,8 +33,9 @@ def _wanted(schema: Schema, columns: Columns) -> list[ColumnSchema]:
         return list(columns)
     defaults: dict[str, Any] = {}
     if isinstance(columns, type):       # An annotation fits several types, so existing columns are not compared.
-        from kudu_storage.table.class_columns import columns_of
+        from kudu_storage.table.class_columns import check_defaults_of_none, columns_of
 
+        check_defaults_of_none(columns, schema)
         columns, defaults = columns_of(columns, {}, schema)
     if not isinstance(columns, Mapping):
         raise WrongType(f"columns must be a dict of types, a schema or a class, not {columns!r:.80}")

@@ -9,6 +9,7 @@ from kudu_storage._native.columns.arrow_fields import arrow_fields
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
 from kudu_storage.schema.builder import SchemaBuilder, schema_builder
+from kudu_storage.schema.declarations import ClassSchema
 from kudu_storage.schema.frames import is_nameless_index, with_named_index
 from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.user_types import KuduType
@@ -43,10 +44,12 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None, *,
     """
     keys = [primary_key] if isinstance(primary_key, str) else list(primary_key or ())
     defaults: dict[str, Any] = {}
+    declarations = None
     key_advice = '{"id": "int64 key", ...}'
     if isinstance(columns, type):
-        from kudu_storage.table.class_columns import columns_of
+        from kudu_storage.table.class_columns import columns_of, declarations_of
 
+        declarations = declarations_of(columns)
         columns, defaults = columns_of(columns, types or {}, Schema(()))
         key_advice = 'primary_key="id"'
     elif types is not None:
@@ -62,7 +65,8 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None, *,
         raise InvalidArgument("the key is given twice: by `key` in a column's type, and by primary_key")
     if not marked and not keys:
         raise InvalidArgument("a table needs a primary key column", advice=key_advice)
-    return builder.set_primary_keys(marked or keys).build()
+    schema = builder.set_primary_keys(marked or keys).build()
+    return schema if declarations is None else ClassSchema(schema.columns, declarations)
 
 
 def column_specs(columns: Mapping[str, Any], keys: Sequence[str],

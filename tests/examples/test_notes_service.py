@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from pathlib import Path
 from uuid import UUID
 
@@ -35,7 +36,7 @@ def test_notes_are_migrated_changed_and_paged(tmp_path: Path, place: str) -> Non
         if place == "cluster":
             master = stack.enter_context(LocalCluster(1)).masters[0].address
             source = source.replace('embedded("data/notes")', f'in_cluster("{master}")')
-        with serving("first", source.replace("class Page(", "Note = FirstNote\nclass Page(")) as server:
+        with serving("first", re.sub(rf"(?m)^    ({'|'.join(ADDED)}): .*\n", "", source)) as server:
             assert server.get("/notes") == {"notes": [], "next": None}
             assert send("PUT", "/notes", []) == (200, [])
             assert send("PUT", "/notes", notes) == (200, notes)

@@ -1,6 +1,7 @@
 """Table DDL through the master: create, list, alter and drop. Each method waits for the operation to finish."""
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -22,12 +23,14 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
-from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.evolution import Alterations
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
+_log = logging.getLogger(__name__)
 # Between two questions whether the masters are done.
 _POLL_S_MAX: Final = 0.25
 
@@ -163,21 +166,24 @@ class Catalog:
             raise
         self._cluster.locations.forget(table.id)
 
-    async def add_columns(self, table: TableInfo, missing_in: Callable[[Schema], list[ColumnSchema]],
-                          deadline: Deadline) -> TableInfo:
-        """Add columns until the table lacks none, although others may add some too. Returns the table as it is then."""
+    async def alter_as_needed(self, table: TableInfo, plan: Callable[[Schema], Alterations],
+                              deadline: Deadline) -> TableInfo:
+        """Alter a table until `plan` is content, although others may alter it too. Returns the table as it is then."""
         while True:
             table = await self._cluster.open_table(table.name, deadline, table_id=table.id)
-            if not (missing := missing_in(table.schema)):
+            if (needed := plan(table.schema)).is_empty:
                 return table
             try:
-                await self.alter(table, partial(_put_columns, missing), deadline)
+                await self.alter(table, partial(_put_alterations, needed), deadline)
             except ClusterError as error:
                 if error.code != statuses.ALREADY_PRESENT:
                     raise
                 # The master shows the old schema until all tablets have the new one.
                 await deadline.pause(error, f"adding columns to {table.name}")
                 await self.until_altered(table.id, deadline)
+            else:
+                for warning in needed.warnings:
+                    _log.warning("table %s: %s", table.name, warning)
 
     async def until_altered(self, table_id: str, deadline: Deadline) -> int:
         """Wait until no alteration of the table is in progress. Returns its schema version, which each one raises."""
@@ -226,11 +232,16 @@ def _features(schema: Schema, partitions: Partitions) -> list[int]:
 __all__ = ["ADD_DROP_RANGE_PARTITIONS", "Catalog", "ListedServer", "ListedTable"]
 
 
-def _put_columns(columns: list[ColumnSchema], request: pb.AlterTableRequestPB) -> list[int]:
-    for column in columns:
+def _put_alterations(needed: Alterations, request: pb.AlterTableRequestPB) -> list[int]:
+    for column in needed.changed:
+        delta = request.alter_schema_steps.add(type="ALTER_COLUMN").alter_column.delta
+        delta.name, delta.new_comment = column.name, column.comment
+        if column.write_default is not None:
+            delta.default_value = column.write_default
+    for column in needed.added:
         step = request.alter_schema_steps.add(type="ADD_COLUMN")
         replace(column, id=None, write_default=None).to_pb(step.add_column.schema)
-    return [IMMUTABLE_COLUMN] if any(column.immutable for column in columns) else []
+    return [IMMUTABLE_COLUMN] if any(column.immutable for column in needed.added) else []
 
 
 def _advised(error: ClusterError) -> ClusterError:

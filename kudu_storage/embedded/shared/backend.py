@@ -38,6 +38,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.declarations import ClassSchema
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import At
@@ -300,6 +301,9 @@ def open_shared(roots: ServerRoots, fs_metadata_dir: object, options: Options, t
     directory, *data_dirs = (os.path.realpath(root) for root in (roots.wal_root, *roots.data_roots))
     arguments.update(options, fs_data_dirs=[] if data_dirs == [directory] else data_dirs,
                      fs_metadata_dir=os.path.realpath(roots.metadata_root) if fs_metadata_dir else "")
+    for name in ("create", "schema"):
+        if isinstance(schema := arguments.get(name), ClassSchema):      # An owner of release 0.6 lacks that class.
+            arguments[name] = Schema(schema.columns)
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
     if options.get("history_seconds") is not None:      # An owner of release 0.4 takes only a number.

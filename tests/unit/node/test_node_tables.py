@@ -84,7 +84,7 @@ def test_create_is_compared_with_the_table(node):
         schema_of({"id": "int64 key", "value": "string", "more": "int32"}))
     with pytest.raises(InvalidArgument, match="it has a column 'more'"):
         node.table("t", create=SCHEMA)
-    assert node.table("t", create=SCHEMA, allow_added_columns=True).id == wider.id
+    assert node.table("t", create=SCHEMA, evolve=True).id == wider.id
     with pytest.raises(InvalidArgument, match="no version column"):
         node.table("t", version_column="more")
 

@@ -1,0 +1,165 @@
+"""Compares today's schema of a program with its table, and returns the alterations or the refusal. Pure.
+
+Releases of a program run side by side, start in any order and are rolled back. These rules make that safe:
+
+E1  Alterations only add: a column, a default where there is none, or a fact in a column's record. No release undoes
+    what another needs, so workers that start at once all come to an end.
+E2  A field that is renamed keeps its column, which its alias finds. So running workers of older releases still read it.
+E3  A column records all names of its field (schema/declarations.py). A release that would add an empty column under
+    one of these names is refused, because the field's values are in the recorded one.
+E4  A column that the schema lacks is left alone, if a row can be inserted without it.
+"""
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.cell_text import column_text
+from kudu_storage.schema.declarations import JSON, TEXT, ClassSchema, Declaration, comment_with, declared, recorded
+from kudu_storage.schema.rules import COMMENT_BYTES_MAX
+from kudu_storage.schema.schema import ColumnSchema, Schema
+
+ANOTHER_FIELD: Final = "add a field of another name that has a default, and copy the values to it"
+
+
+class Alterations(NamedTuple):
+    """`changed` are existing columns with a new comment or a first default. They keep their names."""
+
+    added: tuple[ColumnSchema, ...] = ()
+    changed: tuple[ColumnSchema, ...] = ()
+    warnings: tuple[str, ...] = ()      # to log once the table is altered
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.added and not self.changed
+
+
+def alterations_for(table: Schema, wanted: Schema, path: str | None = None) -> Alterations:
+    """Return what the table needs for the wanted schema. Raises InvalidArgument with the column and the steps."""
+    try:
+        matches = dict(_matches(table, wanted))
+        _check_key(table, wanted, matches)
+        added, changed = [], []
+        for column in wanted:
+            if (found := matches.get(column.name)) is None:
+                added.append(_with_record(addable(column), wanted, column.name))
+                continue
+            _check_values(found, column, wanted)
+            default = column.write_default if found.write_default is None else found.write_default
+            if (altered := replace(_with_record(found, wanted, column.name), write_default=default)) != found:
+                changed.append(altered)
+        others = [column for column in table if column not in matches.values()]
+        for column in others:
+            _check_optional(column)
+    except InvalidArgument as refusal:
+        refusal.path = path
+        raise
+    return Alterations(tuple(added), tuple(changed), tuple(_possible_renames(added, others)))
+
+
+def for_a_new_table(wanted: Schema) -> Schema:
+    """Return the schema to create a table with, which then needs no alterations."""
+    return Schema(tuple(_with_record(column, wanted, column.name) for column in wanted))
+
+
+def _matches(table: Schema, wanted: Schema) -> Iterator[tuple[str, ColumnSchema]]:
+    """Yield the name and the table's column of each field that has one, as reads and writes of objects find it."""
+    fields: dict[str, str] = {}
+    for name in wanted.names:
+        names = declared(wanted, name).names
+        own = _own_names(wanted, name)
+        found = next((table.columns[position] for one in names if (position := table.find(one)) is not None), None)
+        for other in table:
+            if other is not found and (other.name in own or not set(own).isdisjoint(recorded(other).names)):
+                raise _held_elsewhere(name, found, other)
+        if found is not None:
+            if fields.setdefault(found.name, name) != name:
+                raise InvalidArgument(
+                    f"column {found.name!r} belongs to both fields {fields[found.name]!r} and {name!r}",
+                    advice="give one of them a name and aliases that the table has never had")
+            yield name, found
+
+
+def _own_names(wanted: Schema, name: str) -> list[str]:
+    """Return the names of a field, without aliases that are the names of other fields."""
+    return [one for one in declared(wanted, name).names if one == name or wanted.find(one) is None]
+
+
+def _held_elsewhere(name: str, found: ColumnSchema | None, other: ColumnSchema) -> InvalidArgument:
+    if found is not None:
+        return InvalidArgument(
+            f"both columns {found.name!r} and {other.name!r} have held values of field {name!r}",
+            advice=f"copy the values to keep into column {found.name!r}, and then drop_column({other.name!r}) with "
+                   "the table's alterer")
+    return InvalidArgument(
+        f"the values of field {name!r} are in column {other.name!r}",
+        advice=f"give the field the alias {other.name!r}; or stop all releases that know only that name, and "
+               f"alter_column({other.name!r}, rename_to={name!r}) with the table's alterer")
+
+
+def _check_key(table: Schema, wanted: Schema, matches: dict[str, ColumnSchema]) -> None:
+    keys = [matches.get(column.name, column).name for column in wanted.key_columns]
+    if keys != table.primary_keys():
+        raise InvalidArgument(f"the table's primary key is {table.primary_keys()}, and cannot be changed to {keys}",
+                              advice="keep the key, or open a table of another name and copy the rows to it")
+
+
+def addable(column: ColumnSchema) -> ColumnSchema:
+    """Return a new column. Raises InvalidArgument if the existing rows would have no value for it."""
+    if not column.nullable and column.read_default is None:
+        raise InvalidArgument(f"new column {column.name!r} is not nullable, so it needs a default for the existing "
+                              "rows", advice="a constant default, or a type that allows None")
+    return column
+
+
+def _check_values(found: ColumnSchema, column: ColumnSchema, wanted: Schema) -> None:
+    """Refuse a field whose values the column cannot hold, or that cannot hold the column's values."""
+    steps = f"keep field {column.name!r} as it was, " + (
+        "or open a table of another name and copy the rows to it" if column.is_key else ANOTHER_FIELD)
+    held, holds = recorded(found).holds, declared(wanted, column.name).holds
+    if held and holds and held != holds and (TEXT in (held, holds) or JSON not in (held, holds)):
+        raise InvalidArgument(f"column {found.name!r} holds {held}, and cannot be changed to {holds}", advice=steps)
+    if (found.nullable, _type_text(found)) != (column.nullable, _type_text(column)):
+        if isinstance(wanted, ClassSchema) and found.nullable == column.nullable:
+            steps += f"; if the column suits the field, pass types={{{column.name!r}: {_type_text(found)!r}}} to " \
+                     "schema_of()"
+        raise InvalidArgument(f"column {found.name!r} is {_text(found)}, and cannot be changed to {_text(column)}",
+                              advice=steps)
+
+
+def _check_optional(column: ColumnSchema) -> None:
+    if not column.nullable and column.write_default is None:
+        raise InvalidArgument(
+            f"column {column.name!r} has no field, and no row can be inserted without a value for it",
+            advice="start once with the field and a constant default for it; or stop all releases that have the field, "
+                   f"and drop_column({column.name!r}) with the table's alterer")
+
+
+def _possible_renames(added: list[ColumnSchema], others: list[ColumnSchema]) -> Iterator[str]:
+    """A rename without an alias cannot be told from one field that is removed and another that is added."""
+    for column in added:
+        if alike := [repr(one.name) for one in others if _text(one) == _text(column)]:
+            yield (f"added column {column.name!r}, while the table has columns of its type without a field: "
+                   f"{', '.join(alike)}; if the field was renamed, give it its former name as an alias")
+
+
+def _with_record(column: ColumnSchema, wanted: Schema, name: str) -> ColumnSchema:
+    before = recorded(column)
+    after = Declaration(tuple(sorted({*before.names, *_own_names(wanted, name)})),
+                        before.holds or declared(wanted, name).holds)
+    if len((comment := comment_with(column, after)).encode()) > COMMENT_BYTES_MAX:
+        raise InvalidArgument(
+            f"the comment of column {column.name!r} has no room for the names of its field: {comment}",
+            advice=f"shorten the comment or the aliases, so that both take at most {COMMENT_BYTES_MAX} bytes")
+    return column if after == before else replace(column, comment=comment)
+
+
+def _text(column: ColumnSchema) -> str:
+    return column_text(replace(column, name="", immutable=False)).strip()
+
+
+def _type_text(column: ColumnSchema) -> str:
+    """Return the type as schema_of() takes it."""
+    return _text(replace(column, nullable=True)).removesuffix(" NULLABLE").lower()

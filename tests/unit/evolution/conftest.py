@@ -1,0 +1,1 @@
+from support.evolving import cluster_client, place  # noqa: F401
