@@ -9,12 +9,14 @@ from __future__ import annotations
 from kudu_storage import former_names
 from kudu_storage.common.version import __version__
 
-__all__ = ["AsyncTableProtocol", "AsyncTablet", "Log", "LogCache", "RetentionPolicy", "Schema", "TableProtocol",
-           "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder", "schema_of"]
+__all__ = ["AsyncTableProtocol", "AsyncTablet", "FormerName", "Log", "LogCache", "RetentionPolicy", "Schema",
+           "TableProtocol", "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder",
+           "schema_of"]
 
 _MODULES = ("archive", "changes", "client", "errors")
 _LAZY = {
     "AsyncTableProtocol": "table.protocols", "AsyncTablet": "embedded.aio", "Log": "wal.log",
+    "FormerName": "schema.field_types",
     "LogCache": "_native.wal.cache", "RetentionPolicy": "wal.retention", "Schema": "schema.schema",
     "TableProtocol": "table.protocols", "Tablet": "embedded.tablet", "Tls": "rpc.certificate_files",
     "backup_directory": "embedded.backup.directory", "rebuild": "replay.rebuild_api",

@@ -11,11 +11,13 @@ from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.replay.rebuild_api import rebuild
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.builder import schema_builder
+from kudu_storage.schema.field_types import FormerName
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.protocols import AsyncTableProtocol, TableProtocol
 from kudu_storage.table.schemas import schema_of
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.retention import RetentionPolicy
 
-__all__ = ["AsyncTableProtocol", "AsyncTablet", "Log", "LogCache", "RetentionPolicy", "Schema", "TableProtocol",
-           "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder", "schema_of"]
+__all__ = ["AsyncTableProtocol", "AsyncTablet", "FormerName", "Log", "LogCache", "RetentionPolicy", "Schema",
+           "TableProtocol", "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder",
+           "schema_of"]

@@ -149,7 +149,7 @@ def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[st
         if only is None or field.name in only or (column is not None and column.is_key):
             if name in values:
                 raise InvalidArgument(f"two fields of {type(record).__name__} belong to column {name!r}")
-            value = field_values.stored_value(field, getattr(record, field.name), isinstance(record, tuple))
+            value = field_values.stored_value(field, getattr(record, field.name), record)
             if value is not None or column is None or not column.auto_incrementing:
                 values[name] = value
                 if column is not None:

@@ -14,8 +14,9 @@ from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.cell_rules import NOT_UTF8, PYTHON_TYPES, fitting_value, refusal
-from kudu_storage.schema.field_types import Field, FieldType, fields_of
-from kudu_storage.schema.field_values import objects_of, reader_of, stored_value, to_json
+from kudu_storage.schema.field_types import Field, FieldType, fields_of, is_validated
+from kudu_storage.schema.field_values import stored_value, to_json
+from kudu_storage.schema.object_reading import objects_of, reader_of
 from kudu_storage.schema.plain_values import is_nan, plain_value
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ def check_unchanged_default(model: Any, field: Field) -> None:
 def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, Any]]) -> None:
     """Take an object's fields with their columns and stored values. Raises InvalidArgument."""
     cls = type(record)
-    if not (validates := hasattr(cls, "__pydantic_validator__")):
+    if not (validates := is_validated(cls)):
         written = [one for one in written if one[0].type.form not in ("plain", "text", "unresolved")]
     if isinstance(record, tuple):       # As in any tuple, a column's own values need not match their annotations.
         written = [(field, column, value) for field, column, value in written if field.type.form != "any"
@@ -95,7 +96,8 @@ def _is_same_field(field: Field, column: ColumnSchema, given: Any, found: Any) -
         return _is_same(field.type, given, found)
     if found is None:
         return field.type.form != "enum" and plain_value(given) is None
-    if field.type.form in ("union", "any") and not isinstance(plain_value(given), datetime.datetime | float):
+    if field.type.form == "serialized" or (
+            field.type.form in ("union", "any") and not isinstance(plain_value(given), datetime.datetime | float)):
         return bool(given == found)
     return bool(_cell(column, stored_value(field, given)) == _cell(column, stored_value(field, found)))
 

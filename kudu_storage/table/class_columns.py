@@ -36,6 +36,8 @@ def columns_of(cls: type, types: Mapping[str, str], existing: Schema) -> tuple[d
 def _column_type(kind: FieldType) -> str | None:
     if kind.is_json:
         return "string"
+    if kind.form in ("secret", "serialized"):
+        return _column_type(kind.parts[0])
     if kind.form == "union":
         if all(issubclass(part.cls or object, str) for part in kind.parts):
             return "string"
@@ -44,8 +46,7 @@ def _column_type(kind: FieldType) -> str | None:
         values = {type(member.value) for member in kind.cls}
         return _TYPES.get(values.pop()) if len(values) == 1 else None
     if kind.cls is Decimal:
-        given = {name: value for one in kind.constraints for name in _DECIMAL_DEFAULTS
-                 if (value := getattr(one, name, None)) is not None}
+        given = {name: value for name in _DECIMAL_DEFAULTS if (value := kind.constraint(name)) is not None}
         sizes = _DECIMAL_DEFAULTS | (given if "decimal_places" in given else {})
         return "decimal({max_digits}, {decimal_places})".format(**sizes)
     return next((name for cls, name in _TYPES.items() if issubclass(kind.cls or object, cls)),

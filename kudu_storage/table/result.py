@@ -61,9 +61,9 @@ def row_type(schema: Schema) -> type[Row]:
 
 
 def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> list[_Object]:
-    from kudu_storage.schema import field_values  # Programs without objects start faster this way.
+    from kudu_storage.schema import object_reading  # Programs without objects start faster this way.
 
-    return field_values.objects_of(cls, names, rows)
+    return object_reading.layout_of(cls, names).objects(rows, ())
 
 
 def rows_of(block: ColumnBlock) -> list[Row]:
