@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +18,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.partial_row import PartialRow, StrictRow
 from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -109,12 +110,16 @@ class OpenTable:
         return self.info.version_column
 
     @property
+    def _identity(self) -> Hashable:
+        return self.info.id
+
+    @property
     def _write_schema(self) -> Schema:
         return self.info.client_schema
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        row = self._row_class(self.info.client_schema, record, kind)
+        row = self._row_class(self.info.client_schema, prepared(record, kind, self.info.id, expect), kind)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))

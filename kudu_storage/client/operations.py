@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.partial_row import Record
+from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import expectation
 
@@ -21,6 +22,7 @@ class WriteOperation:
 
     def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
+        record = prepared(record, self.op, table.info.id, expect)
         self.row = table._session_row_class(table.info.client_schema, record, self.op)
         self.is_applied = False
         self.condition = None if expect is None else expectation(table.info.client_schema, expect)

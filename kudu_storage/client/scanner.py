@@ -46,6 +46,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.keys import encoded_key_of
+from kudu_storage.schema.origins import Source
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import ScanReads
@@ -185,6 +186,10 @@ class BaseScanner(ScanSettings[_Table]):
         self._tablets = tablets
         self._scan: TableScan | None = None         # the last one opened, for its server and metrics
         self._resumed: ScanPosition | None = None
+
+    def _source(self) -> Source:
+        is_latest = not self._spec.snapshot or self._resumed is not None
+        return Source(self.table.id if is_latest else None, self.table.schema.primary_keys())
 
     def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Never, Self, TypeVar
 
@@ -62,6 +62,7 @@ class AsyncScanner(ScanBuilder, AsyncScanReads):
     def __init__(self, tablet: Tablet, threads: Threads) -> None:
         super().__init__(tablet._backend.scan_opener(), None)
         self._tablet, self._threads = tablet, threads
+        self._of_table(tablet._identity)
 
     async def count(self) -> int:
         """Return the number of rows."""
@@ -240,12 +241,16 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
 
     # -- writing -------------------------------------------------------------------------------------------------------
     @property
+    def _identity(self) -> Hashable:
+        return self.blocking._identity
+
+    @property
     def _write_schema(self) -> Schema:
         return self.schema
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        return with_its_key(WriteOperation(kind, self.schema, record, expect))
+        return with_its_key(WriteOperation(kind, self.schema, record, expect, self.blocking._backend.identity))
 
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         await self._threads.get().write(lambda: self.blocking._with_columns(columns, timeout), seconds(timeout))

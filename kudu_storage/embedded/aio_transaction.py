@@ -12,10 +12,12 @@ from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.process.forks import PerProcess
+from kudu_storage.schema.records import prepared
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.async_methods import AsyncTableMethods
 from kudu_storage.table.operations import Record, WriteOperation, detached
 from kudu_storage.table.predicates import Column, Predicates
-from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.writes.open_transactions import AsyncBlock
 
 _T = TypeVar("_T")
@@ -48,7 +50,7 @@ class AsyncTransaction:
 
     async def get_object(self, cls: type[_T], key: Any) -> _T | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
-        return None if (row := await self.get(key)) is None else row.as_object(cls)
+        return object_of(cls, await self.get(key), self._transaction._backend.identity, self._transaction._schema)
 
     async def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
                    limit: int | None = None) -> ScanResult:
@@ -57,15 +59,16 @@ class AsyncTransaction:
 
     def insert(self, record: Record) -> Awaitable[None]:
         """Insert a row. Raises RowExists."""
-        return self._write(self._transaction.insert, record)
+        return self._write(self._transaction.insert, self._prepared(record, RowOp.INSERT))
 
     def upsert(self, record: Record) -> Awaitable[None]:
         """Insert a row, or update the existing one."""
-        return self._write(self._transaction.upsert, record)
+        return self._write(self._transaction.upsert, self._prepared(record, RowOp.UPSERT))
 
     def update(self, record: Record, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
         """Update a row. Raises RowNotFound, or ConditionFailed unless it has the values in `expect`."""
-        return self._write(partial(self._transaction.update, expect=detached(expect)), record)
+        return self._write(partial(self._transaction.update, expect=detached(expect)),
+                           self._prepared(record, RowOp.UPDATE, expect))
 
     def delete(self, key: Any, *, expect: Mapping[str, Any] | None = None) -> Awaitable[None]:
         """Delete the row with this primary key. Raises as `update()`."""
@@ -78,6 +81,10 @@ class AsyncTransaction:
     def apply(self, operation: WriteOperation) -> Awaitable[None]:
         """Add any operation from the blocking tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
         return self._write(self._transaction.apply, operation)
+
+    def _prepared(self, record: Record, kind: RowOp, expect: Mapping[str, Any] | None = None) -> Any:
+        """The copy that the transaction's thread gets of a dataclass would not know its row."""
+        return prepared(record, kind, self._transaction._backend.identity, expect)
 
     def _write(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         def forget(done: asyncio.Future[_T]) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 import datetime
 import os
 import weakref
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, Self
@@ -379,7 +379,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
     def scanner(self, timeout: Duration | None = None) -> Scanner:
         """Return a new scanner. `timeout` limits how long a snapshot scan waits for operations in flight."""
-        return self._backend.scanner(timeout)
+        return self._backend.scanner(timeout)._of_table(self._backend.identity)
 
     def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration | None = None,
             linearizable: bool = False) -> Row | None:
@@ -492,7 +492,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         session = Session(
             backend.writer(), flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
             error_limit=bounded(error_limit, "the number of errors to keep"),
-            flush_interval=seconds(flush_interval, "an interval") or 0.0)
+            flush_interval=seconds(flush_interval, "an interval") or 0.0, _table=backend.identity)
         return backend.keeping(session) if backend.can_change_owner else session    # A local leader stays open anyway.
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
@@ -525,6 +525,10 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
         return with_its_key(self._new_operation(kind, record, expect))
+
+    @property
+    def _identity(self) -> Hashable:
+        return self._backend.identity
 
     @property
     def _write_schema(self) -> Schema:

@@ -13,12 +13,13 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
+from kudu_storage.schema.records import Prepared, prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record
 from kudu_storage.table.operations import Record, WriteOperation, schema_of
 from kudu_storage.table.predicates import Column, Predicates
-from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class Transaction(GuardedBlock):
 
     def get_object(self, cls: type[_T], key: Any) -> _T | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
-        return None if (row := self.get(key)) is None else row.as_object(cls)
+        return object_of(cls, self.get(key), self._backend.identity, self._schema)
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> ScanResult:
@@ -104,7 +105,13 @@ class Transaction(GuardedBlock):
             try:
                 if type(record) is not tuple:
                     schema = self._schema
-                    record = WriteOperation(kind, schema, record(schema) if callable(record) else record).values
+                    given = record(schema) if callable(record) else record
+                    if type(given) is not dict:
+                        given = prepared(given, kind, self._backend.identity, expect)
+                    record = (operation := WriteOperation(kind, schema, given)).values
+                    if isinstance(given, Prepared) and given.is_unchanged and (row := staging.get(operation._key())):
+                        given.warn_if_different(row.as_dict())
+                        return None
                 return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))
             except BaseException as error:
                 self._abort(type(error).__name__)

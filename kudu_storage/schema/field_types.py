@@ -122,9 +122,9 @@ def require_resolved(name: str, kind: FieldType) -> None:
                               advice="define or import its classes at the top level of the module")
 
 
-def types_within(cls: type) -> list[FieldType]:
-    """Return the types of a class's fields, and those of their parts and of nested objects."""
-    found, seen = [field.type for field in fields_of(cls)], {cls}
+def types_within(kinds: abc.Iterable[FieldType]) -> list[FieldType]:
+    """Return these types, with those of their parts and of the fields of nested objects."""
+    found, seen = list(kinds), set()
     for kind in found:
         found.extend(kind.parts)
         if kind.form == "object" and kind.cls not in seen:

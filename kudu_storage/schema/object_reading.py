@@ -30,6 +30,7 @@ from kudu_storage.schema.field_types import (
     types_within,
     validation_paths,
 )
+from kudu_storage.schema.origins import Source, remember
 from kudu_storage.schema.plain_values import plain_value
 
 _Object = TypeVar("_Object")
@@ -44,14 +45,16 @@ class RowLayout:
 
     def __init__(self, cls: Any, names: tuple[str, ...]) -> None:
         self.cls, self.names = cls, names
+        self.fields = {field.name: field for field in fields_of(cls)}
+        self.is_validated = is_validated(cls)
         self.positions: dict[str, int] = {}     # of the cells, by the names of their fields
         self.readers: dict[str, Reader] = {}    # of those fields whose cells need a conversion
-        self.unread: list[Field] = []           # the fields that get their defaults
-        for field in fields_of(cls):
+        self.unread: list[str] = []             # the fields that get their defaults
+        for field in self.fields.values():
             if (name := name_among(field, names)) is not None:
                 require_resolved(field.name, field.type)
                 self.positions[field.name] = names.index(name)
-                is_left_to_pydantic = is_model(cls) or (is_validated(cls) and field.is_argument)
+                is_left_to_pydantic = self.is_validated and field.is_argument
                 if (reader := _model_reader(field.type) if is_left_to_pydantic else reader_of(field.type)) is not None:
                     self.readers[field.name] = partial(_converted, name, reader)
             elif field.is_required:
@@ -59,7 +62,8 @@ class RowLayout:
                                       "such column",
                                       advice=f"a class whose required fields are among {', '.join(names)}")
             else:
-                self.unread.append(field)
+                self.unread.append(field.name)
+        self.json_fields = [field for field in self.fields.values() if field.type.is_json]
         extra = set()
         if getattr(cls, "model_config", {}).get("extra") == "allow":
             extra = set(names) - {names[position] for position in self.positions.values()}
@@ -104,9 +108,13 @@ def layout_of(cls: Any, names: Sequence[str]) -> RowLayout:
 _layout_of: Final = lru_cache(maxsize=512)(RowLayout)
 
 
-def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> list[_Object]:
-    """Return an object for each row. Raises InvalidArgument, and whatever the class raises for its arguments."""
-    return layout_of(cls, names).objects(rows)
+def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]], source: Source
+               ) -> list[_Object]:
+    """Return an object for each row, which it remembers. Raises as `RowLayout.objects()` does."""
+    layout = layout_of(cls, names)
+    objects = layout.objects(rows, source.key)
+    remember(objects, rows, layout, source)
+    return objects
 
 
 def name_among(field: Field, names: Container[str]) -> str | None:
@@ -118,17 +126,22 @@ def _naming(error: Exception, row: str, cls: Any) -> Exception:
     """Return an error of the same class, which programs catch, that names the row."""
     if type(error) is InvalidArgument:
         return InvalidArgument(f"in {row}, {error.detail}", advice=error.advice)
-    if not type(error).__module__.startswith("pydantic_core") or not hasattr(error, "errors"):
-        error.add_note(f"This concerns {row}.")
-        return error
+    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        with suppress(TypeError, KeyError):
+            return _retitled(error, f"{cls.__name__} in {row}", cls)
+    error.add_note(f"This concerns {row}.")
+    return error
+
+
+def _retitled(error: Any, title: str, cls: Any) -> Exception:
+    """A ValidationError cannot be changed, so it is made again. Only pydantic's own types of errors have a URL."""
     import pydantic_core
 
-    # A ValidationError cannot be changed. Only pydantic's own types of errors have a URL.
     details = [one if "url" in one else one | {"type": pydantic_core.PydanticCustomError(
         one["type"], one["msg"], one.get("ctx"))} for one in error.errors()]
-    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
-    return pydantic_core.ValidationError.from_exception_data(
-        f"{cls.__name__} in {row}", details, hide_input=config.get("hide_input_in_errors", False))
+    config: Any = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
+    hides_input = config.get("hide_input_in_errors", False)
+    return pydantic_core.ValidationError.from_exception_data(title, details, hide_input=hides_input)
 
 
 # -- cells -------------------------------------------------------------------------------------------------------------
@@ -206,10 +219,15 @@ def from_json(kind: FieldType, data: Any) -> Any:
             return _constructor(kind.cls)({one.name: from_json(one.type, data[name]) for one in fields_of(kind.cls)
                                            if (name := name_among(one, data)) is not None})
         case "union":
-            for member in sorted(kind.parts, key=partial(_distance, data)) if isinstance(data, dict) else kind.parts:
+            for member in members_for(kind, data):
                 with suppress(*MISFITS):
                     return from_json(member, data)
     raise ValueError(f"{data!r:.80} does not match the annotation")
+
+
+def members_for(union: FieldType, data: Any) -> Sequence[FieldType]:
+    """Return a union's members, beginning with the one that fits the data best."""
+    return sorted(union.parts, key=partial(_distance, data)) if isinstance(data, dict) else union.parts
 
 
 def _distance(data: dict[str, Any], member: FieldType) -> tuple[bool, int]:
@@ -269,9 +287,7 @@ def _validator(cls: Any, extra: frozenset[str]) -> Reader:
         return validate
     if "by_name" in inspect.signature(cls.model_validate).parameters:
         return partial(cls.model_validate, **options)
-    if not cls.model_config.get("table"):
-        return validate
-    # Only SQLModel's own method sets up the instance of a table, and it takes a field by its alias.
+    # SQLModel has a method of its own, which sets up the instance of a table, and takes a field only by its alias.
     aliases = {field.name: field.former_names[0] for field in fields_of(cls) if field.former_names}
     return lambda values: cls.model_validate({aliases.get(name, name): value for name, value in values.items()},
                                              strict=False)
@@ -279,7 +295,7 @@ def _validator(cls: Any, extra: frozenset[str]) -> Reader:
 
 def _has_distinct_aliases(cls: Any, extra: frozenset[str]) -> bool:
     """Values are stored by name, and pydantic prefers an alias. So none may lead to the value of another name."""
-    nested = {kind.cls for kind in types_within(cls) if kind.form == "object"}
+    nested = {kind.cls for kind in types_within(field.type for field in fields_of(cls)) if kind.form == "object"}
     for owner in nested:
         for field in fields_of(owner):
             if any(isinstance(one, FormerName) for one in field.type.constraints):

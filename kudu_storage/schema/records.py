@@ -10,13 +10,16 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
+from functools import cache
 from types import NoneType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.origins import UNREAD_FIELDS, Receipt, origin_of
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -32,7 +35,22 @@ class Model(Protocol):
     def model_fields_set(self) -> set[str]: ...
 
 
-Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | None
+class Prepared:
+    """An object that was read, with the choice of its fields for one write. See write_back.py."""
+
+    is_unchanged = False            # Its update needs no write if the row exists. Otherwise it takes all fields.
+    receipt: Receipt | None = None  # for the writer to confirm
+
+    def values(self, schema: Schema) -> dict[str, Any]:
+        """Return the values to write by column name. Raises InvalidArgument."""
+        raise NotImplementedError
+
+    def warn_if_different(self, row: Mapping[str, Any]) -> None:
+        """Take the row of an unchanged object for which a call writes nothing. The program may mean to restore it."""
+        raise NotImplementedError
+
+
+Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | Prepared | None
 _SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, Decimal, datetime.date, datetime.datetime})
 
 
@@ -41,6 +59,26 @@ def is_object(record: object) -> bool:
     cls = type(record)
     return (hasattr(cls, "__dataclass_fields__") or hasattr(cls, "model_fields_set")) \
         and not isinstance(record, Mapping | Sequence)
+
+
+def prepared(record: Any, kind: RowOp, table: Hashable, expect: object = None) -> Any:
+    """Return the record for a write to this table: a Prepared if it is an object that was read, or else itself."""
+    if type(record) in (dict, tuple, list) or (verb := kind._name_.removesuffix("_IGNORE")) == "DELETE":
+        return record
+    if (origin := origin_of(record)) is None:
+        if verb != "INSERT" and (table, type(record)) in UNREAD_FIELDS:
+            _write_back().warn_of_unread_fields(record, verb, table)
+        return record
+    if origin.source.table != table and not origin.layout.unread:
+        return record
+    return _write_back().WriteBack(record, origin, verb, table, expect)
+
+
+@cache
+def _write_back() -> Any:
+    from kudu_storage.schema import write_back  # Programs without objects start faster this way.
+
+    return write_back
 
 
 def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
@@ -52,12 +90,13 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
         if record and type(record[0]) not in _SCALARS and _is_row(record[0], schema):
             raise WrongType("a list of rows is not a valid record", advice="insert_many(), upsert_many() or the like")
         return record
+    if isinstance(record, Prepared):
+        return record.values(schema)
     verb = None if kind is None else kind._name_.removesuffix("_IGNORE")
     if verb == "DELETE":
         return key_by_name(record, schema)
     if is_object(record):
-        is_partial = verb == "UPDATE" and hasattr(record, "model_fields_set")
-        return _field_values(record, schema, _given_fields(record) if is_partial else None)
+        return _field_values(record, schema, None, is_update=verb == "UPDATE")
     if not (names := _names_of(record)):
         return record
     if not set(columns := schema.names).issuperset(names):
@@ -107,7 +146,7 @@ def _names_of(record: Any) -> Sequence[str]:
 
 
 def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str, Any]:
-    if hasattr(type(record), "_field_defaults") and not _SCALARS.issuperset(map(type, record)):
+    if hasattr(type(record), "_field_defaults") and _needs_annotations(record):
         return _field_values(record, schema, None)
     if len(values := dict(zip(names, record, strict=True))) < len(names):
         raise InvalidArgument(f"the record has two fields of the same name: {', '.join(names)}",
@@ -115,47 +154,14 @@ def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str
     return values
 
 
-def _given_fields(model: Model) -> set[str]:
-    """pydantic does not notice when a default is changed in place, as by `model.tags.append()`."""
-    from kudu_storage.schema.field_types import fields_of, is_model
-    from kudu_storage.schema.round_trips import check_unchanged_default
-
-    cls: Any = type(model)
-    given = set(model.model_fields_set)
-    for field in fields_of(cls):
-        if field.type.is_json and field.name not in given:
-            value: Any = getattr(model, field.name, None)
-            if is_model(nested := type(value)) and cls.model_fields[field.name].default_factory is nested:
-                if (assigned := _given_fields(value)) and assigned - _given_fields(nested()):   # Validators assign too.
-                    given.add(field.name)
-            elif field.default is not None and value != field.default:
-                given.add(field.name)
-            elif field.default is None and cls.model_fields[field.name].default_factory is not None:
-                check_unchanged_default(model, field)
-    return given
+def _needs_annotations(record: tuple[Any, ...]) -> bool:
+    """Whether a named tuple has a value that is converted, or one that is warned of unless it is declared naive."""
+    return not _SCALARS.issuperset(map(type, record)) or (bool(time.timezone or time.altzone) and any(
+        type(value) is datetime.datetime and value.tzinfo is None for value in record))
 
 
-def _field_values(record: Any, schema: Schema, only: set[str] | None) -> dict[str, Any]:
-    """Return an object's values by column name. With `only`, it has just these fields and the key."""
-    from kudu_storage.schema import field_types, field_values, round_trips  # Programs without objects start faster.
+def _field_values(record: Any, schema: Schema, only: set[str] | None, *, is_update: bool = False) -> dict[str, Any]:
+    from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
 
-    written = []
-    values = {name: field_values.stored_value(field_types.Field(name, field_types.ANY, False, None), value)
-              for name, value in (getattr(record, "model_extra", None) or {}).items()
-              if only is None or name in only or name in schema.primary_keys()}
-    for field in field_types.fields_of(type(record)):
-        name = field_values.column_of(field, schema) if field.aliases else field.name
-        column = None if (position := schema.find(name)) is None else schema.columns[position]
-        if only is None or field.name in only or (column is not None and column.is_key):
-            if name in values:
-                raise InvalidArgument(f"two fields of {type(record).__name__} belong to column {name!r}")
-            value = field_values.stored_value(field, getattr(record, field.name), record)
-            if value is not None or column is None or not column.auto_incrementing:
-                values[name] = value
-                if column is not None:
-                    written.append((field, column, value))
-    if only != set():
-        if not isinstance(record, tuple):
-            round_trips.check_cells(values, schema)
-        round_trips.check_round_trip(record, written)
-    return values
+    is_partial = is_update and hasattr(record, "model_fields_set")
+    return object_rows.row_of(record, schema, object_rows.given_fields(record) if is_partial else only)

@@ -6,22 +6,25 @@ that, so a write tries it. One row that a model rejects would otherwise fail eve
 from __future__ import annotations
 
 import datetime
+import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from uuid import UUID
 
+from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.cell_rules import NOT_UTF8, PYTHON_TYPES, fitting_value, refusal
-from kudu_storage.schema.field_types import Field, FieldType, fields_of, is_validated
+from kudu_storage.schema.field_types import Field, FieldType, field_infos, fields_of, is_validated
 from kudu_storage.schema.field_values import stored_value, to_json
-from kudu_storage.schema.object_reading import objects_of, reader_of
+from kudu_storage.schema.object_reading import layout_of, reader_of
 from kudu_storage.schema.plain_values import is_nan, plain_value
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
 
+Written: TypeAlias = "list[tuple[Field, ColumnSchema, Any]]"      # fields with their columns and stored values
 _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
 
 
@@ -44,17 +47,29 @@ def check_unchanged_default(model: Any, field: Field) -> None:
 
     Either it was changed in place and must be written, or the factory's results vary and it must not be.
     """
-    info = type(model).model_fields[field.name]
-    takes_data = getattr(info, "default_factory_takes_validated_data", False)
-    default = info.default_factory(dict(model)) if takes_data else info.default_factory()
+    cls = type(model)
+    info = field_infos(cls)[field.name] if is_validated(cls) else None
+    if getattr(info, "default_factory_takes_validated_data", False):
+        default = field.factory({one.name: getattr(model, one.name, None) for one in fields_of(cls)})
+    else:
+        default = field.factory()
     if (value := getattr(model, field.name)) != default and stored_value(field, value) != stored_value(field, default):
         raise InvalidArgument(f"field {field.name!r} of this {type(model).__name__} was never assigned, but differs "
                               "from the result of its default_factory",
                               advice="assign the field to write it, or update with a model or a dict that lacks it")
 
 
-def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, Any]]) -> None:
-    """Take an object's fields with their columns and stored values. Raises InvalidArgument."""
+def warn_of_local_times(written: Written) -> None:
+    """Warn of a time such as that of `datetime.now()`, which would be read as another instant."""
+    for field, column, value in written:
+        if isinstance(value, datetime.datetime) and value.tzinfo is None and (time.timezone or time.altzone) \
+                and column.type.name == "UNIXTIME_MICROS" and not field.type.is_naive:
+            warn_caller(f"field {field.name!r} has a time without a zone, which is stored and read as UTC, but this "
+                        "machine is in another zone; use datetime.now(UTC), or annotate the field as NaiveDatetime")
+
+
+def check_round_trip(record: Any, written: Written) -> None:
+    """Raise InvalidArgument unless a read would bring these fields of the object back."""
     cls = type(record)
     if not (validates := is_validated(cls)):
         written = [one for one in written if one[0].type.form not in ("plain", "text", "unresolved")]
@@ -66,7 +81,7 @@ def check_round_trip(record: Any, written: Sequence[tuple[Field, ColumnSchema, A
     if not cells or (validates and any(one.is_required and one.name not in cells for one in fields_of(cls))):
         return
     try:
-        made = objects_of(cls, list(cells), [tuple(cells.values())])[0] if validates else None
+        made = layout_of(cls, list(cells)).objects([tuple(cells.values())])[0] if validates else None
         for field, column, _ in written:
             given, found = getattr(record, field.name), cells[field.name]
             if validates:

@@ -7,12 +7,14 @@ from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.containers import copied_containers
-from kudu_storage.background.tasks import coroutine_function
+from kudu_storage.background.tasks import coroutine_function, start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.origins import Source
+from kudu_storage.schema.records import Prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
@@ -23,10 +25,19 @@ from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.protocols import AsyncScannerProtocol
-from kudu_storage.table.result import DtypeBackend, Row, ScanResult, objects_of, pandas_frame, polars_frame, rows_of
+from kudu_storage.table.result import (
+    DtypeBackend,
+    Row,
+    ScanResult,
+    object_of,
+    objects_of,
+    pandas_frame,
+    polars_frame,
+    rows_of,
+)
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import TableBase
+from kudu_storage.table.row_writes import RowRequest, TableBase
 from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
@@ -63,6 +74,9 @@ class AsyncScanReads:
         raise NotImplementedError
 
     def _batches(self, made_of: Callable[[ColumnBlock], _Made]) -> AsyncBatches[_Made]:
+        raise NotImplementedError
+
+    def _source(self) -> Source:
         raise NotImplementedError
 
     def _new_progress(self) -> ScanProgress:
@@ -135,12 +149,12 @@ class AsyncScanReads:
     async def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         objects: list[_Object] = []
-        pacer, result = Pacer(), await self.to_arrow()
+        pacer, source, result = Pacer(), self._source(), await self.to_arrow()
         with self._position_held():
             for block in result.blocks:
                 rows = block.to_tuples()
                 for first in range(0, len(rows), _OBJECTS_AT_ONCE):
-                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE])
+                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE], source)
                     if pacer.is_due():
                         await pacer.pause()
         return objects
@@ -202,7 +216,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                          timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = await self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
-        return None if row is None else row.as_object(cls)
+        return object_of(cls, row, self._identity if at is None else None, self._write_schema)
 
     async def get_many(self, keys: Iterable[Any], *, at: At = None,
                        timeout: Duration | None = None, linearizable: bool = False) -> list[Row | None]:
@@ -246,6 +260,25 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
     def _in_turn(self, work: Work[_Made], timeout: Duration | None) -> Coroutine[Any, Any, _Made]:
         """The work must not queue a write, which would wait for it."""
         return in_turn(self._write_queue, work, timeout)
+
+    async def _rows_for_write(self, keys: list[tuple[Any, ...]], timeout: Duration | None) -> list[Row | None]:
+        """For a write, None stands for the table's default timeout."""
+        return await (self.get_many(keys) if timeout is None else self.get_many(keys, timeout=timeout))
+
+    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> Awaitable[None]:
+        async def require_row() -> None:
+            if (row := (await self._rows_for_write([operation._key()], timeout))[0]) is not None:
+                changes.warn_if_different(row.as_dict())
+                return
+            request = RowRequest(self._new_batch(operation.schema))
+            request.add(operation)
+            if isinstance(outcome := (await queue.send(request, seconds(timeout))).get(0), Exception):
+                raise outcome
+
+        queue = self._write_queue()
+        if not changes.is_unchanged:
+            return queue.write(operation, seconds(timeout))
+        return start_task(self._in_turn(require_row, timeout), queue.loop, name="write rows")
 
     @coroutine_function
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
@@ -349,6 +382,8 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                 rows.encode(record)
                 if pacer.is_due():
                     await pacer.pause()
+            if keys := rows.unchanged_keys():
+                rows.skip_unchanged(await self._rows_for_write(keys, timeout))
             with rows.writing():
                 for request in rows.requests:
                     rows.count(request, await self._write_queue().send(request, seconds(timeout)))

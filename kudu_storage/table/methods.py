@@ -12,6 +12,8 @@ from typing import Any, Final, Literal, Protocol, Self, TypeVar
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors
+from kudu_storage.schema.origins import Source
+from kudu_storage.schema.records import Prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
@@ -20,7 +22,7 @@ from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import Row, ScanResult, polars_frame, row_type
+from kudu_storage.table.result import Row, ScanResult, object_of, polars_frame, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Outcomes, RowRequest, TableBase
@@ -37,6 +39,7 @@ class _Readable(ConfigurableScanner, Protocol):
     def to_dicts(self) -> list[dict[str, Any]]: ...
     def to_polars(self) -> Any: ...
     def to_pandas(self) -> Any: ...
+    def to_objects(self, cls: type[_Object]) -> list[_Object]: ...
     def __arrow_c_stream__(self, requested_schema: object = None) -> object: ...
 
 
@@ -61,6 +64,9 @@ class ScanReads:
         raise NotImplementedError
 
     def to_arrow(self) -> ScanResult:
+        raise NotImplementedError
+
+    def _source(self) -> Source:
         raise NotImplementedError
 
     def _take_back(self) -> None:
@@ -90,7 +96,7 @@ class ScanReads:
 
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
-        return self._read_as(lambda result: result.to_objects(cls))
+        return self._read_as(lambda result: result._objects(cls, self._source()))
 
     def rows(self) -> Iterator[Row]:
         """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
@@ -104,19 +110,23 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
     def get(self, key: Any, *, at: At = None, timeout: Any = None, linearizable: bool = False) -> Row | None:
         raise NotImplementedError
 
+    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Any = None,
+                 linearizable: bool = False) -> list[Row | None]:
+        raise NotImplementedError
+
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
         return self.to_arrow().to_rows()
 
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
-        return self.to_arrow().to_objects(cls)
+        return self.scanner().to_objects(cls)
 
     def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
                    timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
-        return None if row is None else row.as_object(cls)
+        return object_of(cls, row, self._identity if at is None else None, self._write_schema)
 
     def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
@@ -155,6 +165,14 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         operations = RowRequest(self._new_batch(operation.schema))
         operations.add(operation)
         return self._write_alone(operations, timeout)
+
+    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> None:
+        if changes.is_unchanged and (row := self.get(operation._key(), timeout=timeout)) is not None:
+            changes.warn_if_different(row.as_dict())
+            return
+        self._write_row(operation, timeout)
+        if changes.receipt is not None:
+            changes.receipt.is_confirmed = True
 
     def _write_alone(self, operations: RowRequest, timeout: Duration | None) -> Any:
         if isinstance(outcome := self._write_operations(operations, timeout).get(0), Exception):
@@ -212,6 +230,8 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
     def _write_list(self, rows: RowList, timeout: Duration | None) -> int:
         for record in rows.records:
             rows.encode(record)
+        if keys := rows.unchanged_keys():
+            rows.skip_unchanged(self.get_many(keys, timeout=timeout))
         with rows.writing():
             for request in rows.requests:
                 rows.count(request, self._write_operations(request, timeout))

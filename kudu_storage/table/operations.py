@@ -4,16 +4,17 @@ from __future__ import annotations
 import contextlib
 import copy
 import datetime
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Literal
 
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.origins import Receipt
 from kudu_storage.schema.plain_values import pandas_row
 from kudu_storage.schema.records import Record as Record
-from kudu_storage.schema.records import row_by_name
+from kudu_storage.schema.records import prepared, row_by_name
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, expectation, values_of
@@ -31,11 +32,12 @@ FlushMode = Literal["sync", "background", "manual"]     # when a session sends i
 class WriteOperation:
     """An operation on one row: set its columns with `op["name"] = value` or by position, then session.apply(op)."""
 
-    __slots__ = ("_condition", "_schema", "kind", "values")
+    __slots__ = ("_condition", "_receipt", "_schema", "kind", "values")
 
     def __init__(self, kind: RowOp, schema: Schema, record: Record = None,
-                 expect: Mapping[str, Any] | None = None) -> None:
+                 expect: Mapping[str, Any] | None = None, _table: Hashable = None) -> None:
         self.kind = int(kind)
+        self._receipt: Receipt | None = None        # to be confirmed when the row is written
         self._schema = schema
         self._condition: Condition | None = None if expect is None else expectation(schema, expect)
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
@@ -48,6 +50,8 @@ class WriteOperation:
                 values[self._position(name) if position is None else position] = value
             return
         if record is not None and type(record) is not tuple:
+            if _table is not None:
+                record = prepared(record, kind, _table, expect)
             record = (type(record) is not list and pandas_row(record, schema)) or row_by_name(record, schema, kind)
         if record is None or isinstance(record, Mapping):
             self.values = [UNSET] * len(schema)
@@ -88,6 +92,9 @@ class WriteOperation:
     def __reduce__(self) -> tuple[object, ...]:
         expected = () if self._condition is None else (self._expected(),)
         return _operation, (self.kind, self._schema, self._cells(), *expected)
+
+    def _key(self) -> tuple[Any, ...]:
+        return tuple(self.values[:self._schema.key_column_count])
 
     def _expected(self) -> dict[str, Any] | None:
         return None if self._condition is None else values_of(self._schema, self._condition.expected)

@@ -1,7 +1,7 @@
 """What scans return: rows as values, and whole results as columns."""
 from __future__ import annotations
 
-from collections.abc import Iterator, KeysView, Sequence
+from collections.abc import Hashable, Iterator, KeysView, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
@@ -10,10 +10,12 @@ from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
+from kudu_storage.schema.origins import Source
 from kudu_storage.schema.schema import Schema
 
 _Object = TypeVar("_Object")
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
+_UNKNOWN_SOURCE: Final = Source()
 # pandas' types by pyarrow's names.
 _NULLABLE: Final = {"int8": "Int8Dtype", "int16": "Int16Dtype", "int32": "Int32Dtype", "int64": "Int64Dtype",
                     "float": "Float32Dtype", "double": "Float64Dtype", "bool": "BooleanDtype", "string": "StringDtype"}
@@ -49,7 +51,7 @@ class Row(tuple[Any, ...]):
 
     def as_object(self, cls: type[_Object]) -> _Object:
         """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
-        return objects_of(cls, self._columns, [self])[0]
+        return objects_of(cls, self._columns, [tuple(self)])[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _row, (self._columns, tuple(self))
@@ -60,10 +62,16 @@ def row_type(schema: Schema) -> type[Row]:
     return _type_of(tuple(schema.names))
 
 
-def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> list[_Object]:
+def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
+               source: Source = _UNKNOWN_SOURCE) -> list[_Object]:
     from kudu_storage.schema import object_reading  # Programs without objects start faster this way.
 
-    return object_reading.layout_of(cls, names).objects(rows, ())
+    return object_reading.objects_of(cls, names, rows, source)
+
+
+def object_of(cls: type[_Object], row: Row | None, table: Hashable | None, schema: Schema) -> _Object | None:
+    """Return the object for the result of a lookup. `table` is as in a Source."""
+    return None if row is None else objects_of(cls, row._columns, [tuple(row)], Source(table, schema.primary_keys()))[0]
 
 
 def rows_of(block: ColumnBlock) -> list[Row]:
@@ -145,7 +153,11 @@ class ScanResult:
         Raises:
             InvalidArgument: A required field has no column, or a value cannot be converted to its field's type.
         """
-        return objects_of(cls, self.schema.names, list(chain.from_iterable(map(ColumnBlock.to_tuples, self.blocks))))
+        return self._objects(cls, _UNKNOWN_SOURCE)
+
+    def _objects(self, cls: type[_Object], source: Source) -> list[_Object]:
+        rows = list(chain.from_iterable(map(ColumnBlock.to_tuples, self.blocks)))
+        return objects_of(cls, self.schema.names, rows, source)
 
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"

@@ -7,8 +7,10 @@ from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
-from kudu_storage.schema.records import is_object
+from kudu_storage.schema.records import Prepared, is_object, prepared
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.table.operations import WriteOperation
+from kudu_storage.table.result import Row
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase, key_as_record
 
 # A tablet keeps only the first 100,000 errors of a request, and each row needs its outcome.
@@ -29,23 +31,51 @@ class RowList:
         # An iterator may yield one dict again and again, so it is not read ahead.
         self.records = records if isinstance(records, Iterator) else list(records)
         self.requests: list[RowRequest] = []
+        self._unchanged: list[tuple[WriteOperation, Prepared]] = []     # the objects that are as they were read
         self._encoded_count = self.written_count = 0
         self._errors: list[RowError] = []
 
     def encode(self, record: Any) -> None:
         """Add the next record to the requests. Raises what a write of that row alone would raise for its values."""
         try:
-            operation = self._table._checked_operation(
-                self._kind, key_as_record(record) if self._kind is RowOp.DELETE else record)
-            last = self.requests[-1] if self.requests else None
-            if last is None or last.members[0].schema is not operation.schema \
-                    or len(last.members) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
-                self.requests.append(last := RowRequest(self._table._new_batch(operation.schema)))
-            last.add(operation)
+            if self._kind is RowOp.DELETE:
+                record = key_as_record(record)
+            elif self._kind is RowOp.UPDATE:
+                record = prepared(record, self._kind, self._table._identity)
+            operation = self._table._checked_operation(self._kind, record)
+            if not isinstance(record, Prepared):
+                self._add(operation)
+            elif record.is_unchanged:
+                self._unchanged.append((operation, record))
+            else:
+                operation._receipt = record.receipt
+                self._add(operation)
         except Exception as error:
             error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
             raise
         self._encoded_count += 1
+
+    def _add(self, operation: WriteOperation) -> None:
+        last = self.requests[-1] if self.requests else None
+        if last is None or last.members[0].schema is not operation.schema \
+                or len(last.members) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
+            self.requests.append(last := RowRequest(self._table._new_batch(operation.schema)))
+        last.add(operation)
+
+    def unchanged_keys(self) -> list[tuple[Any, ...]]:
+        """Return the keys of the unchanged objects. Look them up, and pass the result to `skip_unchanged()`."""
+        return [operation._key() for operation, _ in self._unchanged]
+
+    def skip_unchanged(self, rows: Iterable[Row | None]) -> None:
+        """An unchanged object needs no write. It is sent only to fail if its row is missing."""
+        writes_nothing = not self.requests
+        for (operation, changes), row in zip(self._unchanged, rows, strict=True):
+            if row is None:
+                self._add(operation)
+                continue
+            self.written_count += 1
+            if writes_nothing:
+                changes.warn_if_different(row.as_dict())
 
     @contextmanager
     def writing(self) -> Iterator[None]:
@@ -61,6 +91,7 @@ class RowList:
 
     def count(self, request: RowRequest, outcomes: Outcomes) -> None:
         """Record a request's outcomes. Raises the error of a row whose outcome is unknown."""
+        request.confirm(outcomes)
         self.written_count += len(request.members) - len(outcomes)
         for _, outcome in sorted(outcomes.items()):
             if isinstance(outcome, RowError):

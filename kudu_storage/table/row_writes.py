@@ -1,13 +1,13 @@
 """The base class of all tables, with the writes of single rows. Pure."""
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Hashable, Mapping, Sequence, Sized
 from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
 
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
-from kudu_storage.schema.records import is_object
+from kudu_storage.schema.records import Prepared, is_object, prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
@@ -37,6 +37,12 @@ class RowRequest:
         if operation._condition is not None:
             self.conditions[len(self.members)] = operation._condition
         self.members.append(operation)
+
+    def confirm(self, outcomes: Outcomes) -> None:
+        """Tell the objects whose changes were written."""
+        for position, operation in enumerate(self.members):
+            if operation._receipt is not None and position not in outcomes:
+                operation._receipt.is_confirmed = True
 
     @property
     def kinds(self) -> list[int]:
@@ -132,6 +138,11 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
 
     # -- checking and encoding a row, which never waits ----------------------------------------------------------------
     @property
+    def _identity(self) -> Hashable:
+        """A value that is equal for all objects that stand for this table, and differs for a copy of it."""
+        raise NotImplementedError
+
+    @property
     def _write_schema(self) -> Schema:
         raise NotImplementedError
 
@@ -149,6 +160,18 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
     def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
         done: _Done = self._write_row(self._checked_operation(kind, record, expect), timeout)
         return done
+
+    def _update(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
+        changes = prepared(record, kind, self._identity, expect)
+        if self._is_read_only or not isinstance(changes, Prepared):
+            return self._write(kind, changes, expect, timeout)
+        operation = self._checked_operation(kind, changes, expect)
+        operation._receipt = changes.receipt
+        return self._write_back(operation, changes, timeout)
+
+    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> _Done:
+        """Kudu refuses an update without columns, so an unchanged object is sent only to fail for its missing row."""
+        raise NotImplementedError
 
     def insert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Insert one row. When the write has completed, the row is durable and readable.
@@ -171,13 +194,14 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
                timeout: Duration | None = None) -> _Done:
         """Set the given columns of the row that has the record's key. Otherwise like `insert()`.
 
-        Of a pydantic model, only the fields that were given or assigned are written.
+        Of an object that was read from this row, only the fields that have changed since are written. Of another
+        pydantic model, those that were given or assigned are.
 
         Raises:
             RowNotFound: The key does not exist.
             ConditionFailed: The row lacks the values that `expect` gives by column name.
         """
-        return self._write(RowOp.UPDATE, record, expect, timeout)
+        return self._update(RowOp.UPDATE, record, expect, timeout)
 
     def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration | None = None) -> _Done:
         """Delete one row, given its key as for `get()`. Otherwise like `update()`."""
@@ -193,7 +217,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
 
     def update_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Update one row if its key exists."""
-        return self._write(RowOp.UPDATE_IGNORE, record, None, timeout)
+        return self._update(RowOp.UPDATE_IGNORE, record, None, timeout)
 
     def delete_ignore(self, record: Any, *, timeout: Duration | None = None) -> _Done:
         """Delete one row if its key exists."""

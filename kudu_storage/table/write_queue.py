@@ -277,6 +277,7 @@ class WriteQueue:
                         _settle(future, error)
                 else:
                     self.progressed_at = time.monotonic()
+                    write.operations.confirm(outcomes)
                     for position, future in enumerate(write.futures):
                         _settle(future, outcomes.get(position))
         except BaseException:       # The loop ends.

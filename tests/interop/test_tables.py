@@ -312,6 +312,43 @@ async def test_lists_of_dicts_and_objects_are_written_in_one_call(table):
         await table.delete_many({"id": 2})
 
 
+@dataclasses.dataclass
+class Counter:
+    id: int
+    name: str = ""
+    n: int = 0
+
+
+@pytest.mark.sampled
+@on_every_table
+async def test_an_object_that_was_read_writes_back_only_its_changes(table):
+    await table.insert_many([Counter(1, "a"), Counter(2, "b"), Counter(3, "c")])
+    one, (_, two, three) = await table.get_object(Counter, 1), sorted(await table.to_objects(Counter), key=repr)
+    await table.update_many([{"id": key, "n": 5} for key in (1, 2, 3)])
+    one.name, two.name = "A", "B"
+    await table.update(one)
+    assert await table.update_many([two, three]) == 2
+    assert await table.rows() == [(1, "A", 5), (2, "B", 5), (3, "c", 5)]
+    await table.update_many([{"id": key, "name": "other"} for key in (1, 2)])
+    one.n = two.n = 6
+    await table.update_many([one])
+    await table.update(two)
+    with pytest.warns(UserWarning, match="writes nothing"):
+        await table.update(three)
+    assert await table.rows() == [(1, "other", 6), (2, "other", 6), (3, "c", 5)]
+    await table.delete(three)
+    with pytest.raises(RowNotFound):
+        await table.update(three)
+    with pytest.raises(RowErrors):
+        await table.update_many([three])
+    titles = await table.result(table.target.scan(columns=["id", "name"]).to_objects(Counter))
+    for title in titles:
+        title.name = "new"
+    await table.upsert_many(titles)
+    await table.insert(three)
+    assert await table.rows() == [(1, "new", 6), (2, "new", 6), (3, "c", 0)]
+
+
 @pytest.mark.slow
 @on_every_table
 async def test_a_long_list_reports_each_rejected_row(table):

@@ -4,8 +4,10 @@ A member without a docstring does what the member of `Tablet` with the same name
 """
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kudu_storage.common.times import Duration
@@ -79,6 +81,11 @@ class TabletBackend(TabletIdentity, Protocol):
     def now(self) -> int: ...
     def checksum(self, at: At) -> int: ...
     def count(self, at: At) -> int: ...
+
+    @cached_property
+    def identity(self) -> tuple[str, str]:
+        """A backup has the tablet's id too, so the directory is part of it."""
+        return self.tablet_id, os.path.realpath(self.path)
 
     def scan_opener(self) -> ScanOpener:
         """Return what opens scans. Unlike scanner(), it does not wait for another process."""

@@ -66,7 +66,7 @@ class InProcessBackend(TabletBackend):
             check_version_column(self.public.version_column, name, self.path)
 
     def new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        return WriteOperation(kind, self.rows.columns.schema, record, expect)
+        return WriteOperation(kind, self.rows.columns.schema, record, expect, self.identity)
 
     def scanner(self, timeout: Duration | None) -> Scanner:
         return Scanner(self.scan_opener(), timeout)

@@ -185,8 +185,8 @@ class SharedTabletBackend(WritableTabletBackend):
 
     def new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         if (service := self._membership.link.local) is not None:
-            return WriteOperation(kind, service.tablet.rows.schema, record, expect)
-        return self._guest.with_schema(lambda schema: WriteOperation(kind, schema, record, expect))
+            return WriteOperation(kind, service.tablet.rows.schema, record, expect, self.identity)
+        return self._guest.with_schema(lambda schema: WriteOperation(kind, schema, record, expect, self.identity))
 
     @property
     def known_schema(self) -> Schema:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import datetime
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -28,6 +28,7 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.keys import encoded_key_of
+from kudu_storage.schema.origins import Source
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.conditions import column_position
@@ -85,12 +86,21 @@ class ScanBuilder:
         self._at: int | None = None
         self._since: int | None = None
         self._resumed: ScanPosition | None = None
+        self._table: Hashable = None        # its identity, for the objects that are read
 
     def _require_not_open(self) -> None:
         """Check that the settings can still be changed."""
 
     def _request(self) -> ScanRequest:
         return ScanRequest(self._wanted, self._mode, self._at, self._since, self._resumed, self._timeout)
+
+    def _of_table(self, identity: Hashable) -> Self:
+        self._table = identity
+        return self
+
+    def _source(self) -> Source:
+        is_latest = self._at is None and self._since is None
+        return Source(self._table if is_latest else None, self._opener.schema.primary_keys())
 
     def _limited(self, timeout: Duration | None) -> Self:
         self._timeout = seconds(timeout)

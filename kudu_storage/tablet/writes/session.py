@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -92,8 +92,9 @@ class Session(NewOperations[WriteOperation]):
     """
 
     def __init__(self, leader: AnyLeader, *, flush_mode: str = "manual", timeout: float | None = None,
-                 buffer_size: int | str = 64 * MIB, error_limit: int = 1000, flush_interval: float = 1.0) -> None:
-        self._leader = leader
+                 buffer_size: int | str = 64 * MIB, error_limit: int = 1000, flush_interval: float = 1.0,
+                 _table: Hashable = None) -> None:
+        self._leader, self._table = leader, _table
         self._lock = StepLock("a session method")
         self._timeout = timeout
         self._buffer_bytes = parse_bytes(buffer_size)
@@ -119,7 +120,7 @@ class Session(NewOperations[WriteOperation]):
         return self._leader
 
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
-        return WriteOperation(kind, self._leader.rows.schema, record, expect)
+        return WriteOperation(kind, self._leader.rows.schema, record, expect, self._table)
 
     @property
     def flush_mode(self) -> FlushMode:

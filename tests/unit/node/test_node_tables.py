@@ -42,6 +42,21 @@ def forbid_rpcs(monkeypatch, table):
     monkeypatch.setattr(table.client, "_run_direct", lambda _: pytest.fail("the lookup has sent an RPC"))
 
 
+def test_an_object_writes_back_only_its_changes(node):
+    account = dataclasses.make_dataclass("Account", [("id", int), ("label", str), ("credit", int)])
+    table = node.table("accounts", create=schema_of(account, "id"))
+    table.insert(account(1, "old", 0))
+    found = table.get_object(account, 1)
+    table.increment(1, {"credit": 5})
+    found.label = "new"
+    table.update(found)
+    found.label = "newer"
+    session = table.client.new_session()
+    session.apply(table.new_update(found))
+    session.flush()
+    assert table.get(1) == (1, "newer", 5)
+
+
 def test_a_node_without_peers_keeps_its_rows_and_its_address_and_logs_no_warning(tmp_path, caplog):
     with Node.open(tmp_path / "node") as node:
         node.table("people", create=schema_of(Person, "id")).upsert(Person(1, "Ada"))

@@ -117,12 +117,13 @@ def test_a_value_that_would_come_back_changed_is_refused(create):
 def test_a_model_that_a_read_would_change_or_reject_is_refused(pydantic, create):
     tablet = create({"id": "int64 key", "v": "string"})
     for annotation, value in [
-            (pydantic.Json[str], '"1"'), (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]),
-            ((str, pydantic.Field("", min_length=1)), None), (pydantic.Base64Str, "WVdKalpBPT0=")]:
+            (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]), (dict[str, Any], {"a": ONE}),
+            ((str, pydantic.Field("", min_length=1)), None),
+            (Annotated[str, pydantic.AfterValidator("({})".format)], "a")]:
         model = pydantic.create_model("One", id=int, v=annotation)(id=1, **({"v": value} if value else {}))
         with pytest.raises(InvalidArgument, match="would not be read back"):
             tablet.insert(model)
-    tablet.insert(model.model_dump())
+    tablet.insert({"id": 1, "v": "a"})
     assert tablet.to_objects(type(model)) == [model]
     tablet.delete(model)
 

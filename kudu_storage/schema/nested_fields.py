@@ -1,0 +1,79 @@
+"""Keeps what other releases of a nested class have stored in its JSON. Pure.
+
+They may have fields that this release lacks, or know a field by its former name. A write that left those out would
+erase their values.
+"""
+from __future__ import annotations
+
+from typing import Any
+
+from kudu_storage.schema.field_types import FieldType, fields_of
+from kudu_storage.schema.object_reading import members_for
+
+
+def has_other_fields(kind: FieldType, stored: Any) -> bool:
+    """Whether an object within the JSON has a key that is not the name of one of its fields."""
+    kind = _kind_for(kind, stored)
+    if kind.form == "object" and isinstance(stored, dict):
+        types = {field.name: field.type for field in fields_of(kind.cls)}
+        return any(name not in types or has_other_fields(types[name], value) for name, value in stored.items())
+    if kind.form == "dict" and isinstance(stored, dict):
+        return kind.parts[1].is_json and any(has_other_fields(kind.parts[1], value) for value in stored.values())
+    return kind.form in ("list", "tuple") and isinstance(stored, list) and any(
+        has_other_fields(part, item) for part, item in zip(_item_types(kind, stored), stored, strict=False))
+
+
+def with_other_fields(kind: FieldType, data: Any, stored: Any) -> Any:
+    """Return the data with the stored keys that its classes lack, and with renamed fields under their stored names."""
+    if type(data) is not type(stored) or _kind_for(kind, stored) != (kind := _kind_for(kind, data)):
+        return data
+    if kind.form == "object" and isinstance(data, dict):
+        return _merged_object(kind.cls, data, stored)
+    if kind.form == "dict" and isinstance(data, dict):
+        return {key: with_other_fields(kind.parts[1], value, stored.get(key)) for key, value in data.items()}
+    if kind.form in ("list", "tuple") and isinstance(data, list):
+        former = _former_items(data, stored) if kind.form == "list" else stored
+        return list(map(with_other_fields, _item_types(kind, data), data, former))
+    return data
+
+
+def _merged_object(cls: Any, data: dict[str, Any], stored: dict[str, Any]) -> dict[str, Any]:
+    keeps_extra = getattr(cls, "model_config", {}).get("extra") == "allow"      # The data has those that remain.
+    merged = data.copy() if keeps_extra else stored | data
+    for field in fields_of(cls):
+        if field.name in data and (names := [name for name in (field.name, *field.former_names) if name in stored]):
+            del merged[field.name]
+            merged.update((name, with_other_fields(field.type, data[field.name], stored[name])) for name in names)
+    return merged
+
+
+def _kind_for(kind: FieldType, data: Any) -> FieldType:
+    if kind.form == "union":
+        forms = ("object", "dict") if isinstance(data, dict) else ("list", "tuple")
+        return next((_kind_for(member, data) for member in members_for(kind, data) if member.form in forms), kind)
+    if kind.form == "object" and getattr(kind.cls, "__pydantic_root_model__", False):
+        return _kind_for(fields_of(kind.cls)[0].type, data)
+    return kind
+
+
+def _item_types(kind: FieldType, items: list[Any]) -> tuple[FieldType, ...]:
+    return kind.parts * len(items) if kind.form == "list" else kind.parts
+
+
+def _former_items(items: list[Any], stored: list[Any]) -> list[Any]:
+    """Return the stored item of each, or None. An unchanged item may have moved, and a changed one has its place."""
+    left = dict(enumerate(stored))
+    found = {place: left.pop(place) for place, item in enumerate(items) if place in left and _agrees(item, left[place])}
+    for place, item in enumerate(items):
+        if place not in found and (former := next((at for at in left if _agrees(item, left[at])), None)) is not None:
+            found[place] = left.pop(former)
+    return [found.get(place, left.get(place) if len(items) == len(stored) else None) for place in range(len(items))]
+
+
+def _agrees(data: Any, stored: Any) -> bool:
+    """Whether they are equal but for keys that only one of them has."""
+    if isinstance(data, dict) and isinstance(stored, dict):
+        return all(_agrees(value, stored[key]) for key, value in data.items() if key in stored)
+    if isinstance(data, list) and isinstance(stored, list):
+        return len(data) == len(stored) and all(map(_agrees, data, stored))
+    return bool(data == stored)

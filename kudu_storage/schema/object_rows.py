@@ -1,0 +1,88 @@
+"""The row that stands for a dataclass, a named tuple or a pydantic model in a write. Pure."""
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import TYPE_CHECKING, Any
+
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model, is_validated, types_within
+from kudu_storage.schema.field_values import column_of, serialized, stored_value
+from kudu_storage.schema.object_reading import MISFITS
+from kudu_storage.schema.round_trips import (
+    Written,
+    check_cells,
+    check_round_trip,
+    check_unchanged_default,
+    warn_of_local_times,
+)
+
+if TYPE_CHECKING:
+    from kudu_storage.schema.schema import Schema
+
+
+def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]:
+    """Return an object's values by column name. With `only`, it has just these fields and the key."""
+    written: Written = []
+    values = {name: stored_value(Field(name, ANY, False, None), value)
+              for name, value in (getattr(record, "model_extra", None) or {}).items()
+              if only is None or name in only or name in schema.primary_keys()}
+    for field in fields_of(type(record)):
+        name = column_of(field, schema) if field.aliases else field.name
+        column = None if (position := schema.find(name)) is None else schema.columns[position]
+        if only is None or field.name in only or (column is not None and column.is_key):
+            if name in values:
+                raise InvalidArgument(f"two fields of {type(record).__name__} belong to column {name!r}")
+            value = stored_value(field, getattr(record, field.name), record)
+            if value is not None or column is None or not column.auto_incrementing:
+                values[name] = value
+                if column is not None:
+                    written.append((field, column, value))
+    if only is not None and not only:
+        return values
+    try:
+        _check(record, schema, values, written)
+    except InvalidArgument as error:
+        if not is_validated(type(record)):
+            raise
+        try:        # Its validators may expect what its serializers make, as those of Base64Str do.
+            written = [(field, column, value if column.is_key else _serialized(record, field, value))
+                       for field, column, value in written]
+            values.update((column.name, value) for _, column, value in written)
+            _check(record, schema, values, written)
+        except MISFITS:
+            raise error from error.__cause__
+    warn_of_local_times(written)
+    return values
+
+
+def _check(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:
+    if not isinstance(record, tuple):
+        check_cells(values, schema)
+    check_round_trip(record, written)
+
+
+def _serialized(record: Any, field: Field, stored: Any) -> Any:
+    if field.type.form == "serialized" or any(kind.form == "secret" for kind in types_within([field.type])):
+        return stored
+    given = getattr(record, field.name)
+    value = serialized(field, given, record, "json" if field.type.is_json else "python")
+    if field.type.is_json and value is not None:
+        return value if any(type(one).__name__ == "Json" for one in field.type.constraints) else json_text(value)
+    return stored if value is given else value
+
+
+def given_fields(model: Any) -> set[str]:
+    """pydantic does not notice when a default is changed in place, as by `model.tags.append()`."""
+    given = set(model.model_fields_set)
+    for field in fields_of(type(model)):
+        if field.type.is_json and field.name not in given:
+            value: Any = getattr(model, field.name, None)
+            if is_model(nested := type(value)) and field.factory is nested:
+                if (assigned := given_fields(value)) and assigned - given_fields(nested()):     # Validators assign too.
+                    given.add(field.name)
+            elif field.default is not None and value != field.default:
+                given.add(field.name)
+            elif field.factory is not None:
+                check_unchanged_default(model, field)
+    return given
