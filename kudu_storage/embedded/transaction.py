@@ -13,7 +13,8 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
-from kudu_storage.schema.records import Prepared, prepared
+from kudu_storage.schema.origins import Prepared
+from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record

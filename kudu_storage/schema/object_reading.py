@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from decimal import Context, Decimal
 from functools import lru_cache, partial
-from itertools import repeat
+from itertools import repeat, takewhile
 from operator import itemgetter
 from typing import Any, Final, TypeVar
 from uuid import UUID
@@ -54,8 +54,7 @@ class RowLayout:
             if (name := name_among(field, names)) is not None:
                 require_resolved(field.name, field.type)
                 self.positions[field.name] = names.index(name)
-                is_left_to_pydantic = self.is_validated and field.is_argument
-                if (reader := _model_reader(field.type) if is_left_to_pydantic else reader_of(field.type)) is not None:
+                if (reader := _field_reader(cls, field)) is not None:
                     self.readers[field.name] = partial(_converted, name, reader)
             elif field.is_required:
                 raise InvalidArgument(f"field {field.name!r} of {cls.__name__} has no default, and the rows have no "
@@ -150,6 +149,21 @@ def _converted(column: str, convert: Reader, cell: Any) -> Any:
         return None if cell is None else convert(cell)
     except MISFITS as error:
         raise InvalidArgument(f"column {column!r} has {cell!r:.80}, which does not fit its field: {error}") from error
+
+
+def _field_reader(cls: Any, field: Field) -> Reader | None:
+    if not (is_validated(cls) and field.is_argument):
+        return reader_of(field.type)
+    reader = _model_reader(field.type)
+    return partial(_nested_value, field.type) if reader is json.loads and not is_model(cls) else reader
+
+
+def _nested_value(kind: FieldType, text: str) -> Any:
+    """Earlier releases stored more in pydantic's dataclasses than it restores, such as fields with `init=False`."""
+    data = json.loads(text)
+    with suppress(*MISFITS):
+        return from_json(kind, data)
+    return data
 
 
 def _model_reader(kind: FieldType) -> Reader | None:
@@ -304,6 +318,7 @@ def _has_distinct_aliases(cls: Any, extra: frozenset[str]) -> bool:
     for owner in filter(is_validated, {cls, *nested}):
         infos = field_infos(owner)
         taken = infos.keys() | extra
-        if any(path != [name] and path[0] in taken for name, info in infos.items() for path in validation_paths(info)):
-            return False
+        for name, info in infos.items():
+            if any(path[0] in taken for path in takewhile([name].__ne__, validation_paths(info))):
+                return False
     return True

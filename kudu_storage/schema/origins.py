@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import weakref
 from collections import deque
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from itertools import repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from kudu_storage.schema.object_reading import RowLayout
+    from kudu_storage.schema.schema import Schema
 
 
 class Source(NamedTuple):
@@ -31,6 +32,21 @@ class Receipt:
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.values, self.is_confirmed = values, False
+
+
+class Prepared:
+    """An object that was read, with the choice of its fields for one write. See write_back.py."""
+
+    is_unchanged = False            # Its update needs no write if the row exists. Otherwise it takes all fields.
+    receipt: Receipt | None = None  # for the writer to confirm
+
+    def values(self, schema: Schema) -> dict[str, Any]:
+        """Return the values to write by column name. Raises InvalidArgument."""
+        raise NotImplementedError
+
+    def warn_if_different(self, row: Mapping[str, Any]) -> None:
+        """Take the row of an unchanged object for which a call writes nothing. The program may mean to restore it."""
+        raise NotImplementedError
 
 
 class Origin:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.origins import UNREAD_FIELDS, Receipt, origin_of
+from kudu_storage.schema.origins import UNREAD_FIELDS, Prepared, origin_of
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -33,21 +33,6 @@ class Dataclass(Protocol):
 class Model(Protocol):
     @property
     def model_fields_set(self) -> set[str]: ...
-
-
-class Prepared:
-    """An object that was read, with the choice of its fields for one write. See write_back.py."""
-
-    is_unchanged = False            # Its update needs no write if the row exists. Otherwise it takes all fields.
-    receipt: Receipt | None = None  # for the writer to confirm
-
-    def values(self, schema: Schema) -> dict[str, Any]:
-        """Return the values to write by column name. Raises InvalidArgument."""
-        raise NotImplementedError
-
-    def warn_if_different(self, row: Mapping[str, Any]) -> None:
-        """Take the row of an unchanged object for which a call writes nothing. The program may mean to restore it."""
-        raise NotImplementedError
 
 
 Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | Prepared | None

@@ -22,10 +22,9 @@ from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model
 from kudu_storage.schema.field_values import column_of, stored_value
 from kudu_storage.schema.nested_fields import has_other_fields, with_other_fields
 from kudu_storage.schema.object_rows import given_fields, row_of
-from kudu_storage.schema.origins import UNREAD_FIELDS, Origin, Receipt, assigned_fields, forget_assignments
+from kudu_storage.schema.origins import UNREAD_FIELDS, Origin, Prepared, Receipt, assigned_fields, forget_assignments
 from kudu_storage.schema.plain_values import is_nan
 from kudu_storage.schema.raw_cells import any_cell_of
-from kudu_storage.schema.records import Prepared
 from kudu_storage.schema.round_trips import check_unchanged_default
 
 if TYPE_CHECKING:

@@ -13,8 +13,7 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.origins import Source
-from kudu_storage.schema.records import Prepared
+from kudu_storage.schema.origins import Prepared, Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch

@@ -12,8 +12,7 @@ from typing import Any, Final, Literal, Protocol, Self, TypeVar
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors
-from kudu_storage.schema.origins import Source
-from kudu_storage.schema.records import Prepared
+from kudu_storage.schema.origins import Prepared, Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch

@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
-from kudu_storage.schema.records import Prepared, is_object, prepared
+from kudu_storage.schema.origins import Prepared
+from kudu_storage.schema.records import is_object, prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.result import Row

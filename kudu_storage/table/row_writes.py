@@ -7,7 +7,8 @@ from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
-from kudu_storage.schema.records import Prepared, is_object, prepared
+from kudu_storage.schema.origins import Prepared
+from kudu_storage.schema.records import is_object, prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record

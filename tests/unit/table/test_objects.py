@@ -85,11 +85,14 @@ def create(tmp_path):
             Tablet.create(tmp_path / "t", schema_of(*arguments, **named), durability="os"))
 
 
-@pytest.mark.parametrize("kind", ["dataclass", "named tuple", pytest.param("model", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", ["dataclass", "named tuple", pytest.param("model", marks=pytest.mark.slow),
+                                  pytest.param("pydantic's dataclass", marks=pytest.mark.slow)])
 def test_each_type_of_field_comes_back_as_it_was_written(kind, create, request):
     fields = [*((f"f{i}", annotation) for i, (annotation, _, _) in enumerate(VALUES)), ("id", UUID)]
     if kind == "model":
         cls = request.getfixturevalue("pydantic").create_model("All", __config__={"strict": True}, **dict(fields))
+    elif kind == "pydantic's dataclass":
+        cls = request.getfixturevalue("pydantic").dataclasses.dataclass(make_dataclass("All", fields))
     else:
         cls = (make_dataclass if kind == "dataclass" else NamedTuple)("All", fields)
     written = cls(id=ONE, **{f"f{i}": value for i, (_, value, _) in enumerate(VALUES)})

@@ -80,6 +80,14 @@ def test_a_dataclass_of_pydantic_has_its_constraints_aliases_and_validators(crea
     assert tablet.schema.columns[1].precision == 5
 
 
+def test_a_dataclass_of_pydantic_keeps_nested_fields_outside_the_constructor(create):
+    inner = dataclasses.make_dataclass("Inner", [("seen", int, dataclasses.field(init=False, default=0))])
+    cls = pydantic.dataclasses.dataclass(dataclasses.make_dataclass("Outer", [("id", int), ("inner", inner)]))
+    tablet = create(cls, "id")
+    tablet.insert((1, {"seen": 3}))
+    assert tablet.get_object(cls, 1).inner.seen == 3
+
+
 @pytest.mark.slow
 def test_the_classes_of_sqlmodel_are_rows(create):
     import sqlmodel
