@@ -25,6 +25,7 @@ class Declaration(NamedTuple):
 
     names: tuple[str, ...] = ()
     holds: str | None = None
+    shadowed_alias: tuple[str, str] | None = None       # see nested_fields.py; it is not recorded
 
 
 @dataclass(frozen=True, repr=False, eq=False)

@@ -1,14 +1,30 @@
 """Keeps what other releases of a nested class have stored in its JSON. Pure.
 
 They may have fields that this release lacks, or know a field by its former name. A write that left those out would
-erase their values.
+erase their values. And a release from before a rename looks only for the former name, so it would read a default.
 """
 from __future__ import annotations
 
-from typing import Any
+import json
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any
 
-from kudu_storage.schema.field_types import FieldType, fields_of
+from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.declarations import recorded
+from kudu_storage.schema.field_types import (
+    Field,
+    FieldType,
+    field_infos,
+    fields_of,
+    is_validated,
+    types_within,
+    validation_paths,
+)
+from kudu_storage.schema.field_values import column_of
 from kudu_storage.schema.object_reading import members_for
+
+if TYPE_CHECKING:
+    from kudu_storage.schema.schema import Schema
 
 
 def has_other_fields(kind: FieldType, stored: Any) -> bool:
@@ -45,6 +61,65 @@ def _merged_object(cls: Any, data: dict[str, Any], stored: dict[str, Any]) -> di
             del merged[field.name]
             merged.update((name, with_other_fields(field.type, data[field.name], stored[name])) for name in names)
     return merged
+
+
+def with_former_names(cls: Any, schema: Schema, row: dict[str, Any]) -> dict[str, Any]:
+    """Store the renamed fields of the row's nested objects under their former names too, and return the row.
+
+    Only columns that were opened with `evolve` get these copies, because other programs rely on the text as it is.
+    """
+    for field in _fields_with_renames(cls):
+        position = schema.find(name := column_of(field, schema))
+        if position is not None and row.get(name) is not None and recorded(schema.columns[position]).names:
+            _add_copies(field.type, data := json.loads(row[name]))
+            row[name] = json_text(data)
+    return row
+
+
+def shadowed_alias(kind: FieldType) -> tuple[str, str] | None:
+    """Return a nested model's field that prefers its own name to an alias, and that alias, or None.
+
+    It would not see a change that an older release has made under the former name.
+    """
+    models = [one.cls for one in types_within([kind]) if one.form == "object" and is_validated(one.cls)]
+    for cls in models:
+        for former, name in reversed(_renames(cls)):
+            if validation_paths(field_infos(cls)[name])[:1] == [[name]]:
+                return f"{cls.__name__}.{name}", former
+    return None
+
+
+@lru_cache(maxsize=512)
+def _fields_with_renames(cls: Any) -> list[Field]:
+    return [field for field in fields_of(cls)
+            if any(kind.form == "object" and _renames(kind.cls) for kind in types_within([field.type]))]
+
+
+@lru_cache(maxsize=512)
+def _renames(cls: Any) -> list[tuple[str, str]]:
+    """Return pairs of a former and a present name. What an alias generator makes is no former name."""
+    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
+    if config.get("extra") in ("allow", "forbid"):      # The copy would be an extra field.
+        return []
+    infos = field_infos(cls) if is_validated(cls) else {}
+    return [(former, field.name) for field in fields_of(cls) for former in field.former_names
+            if field.name not in infos or infos[field.name].alias_priority != 1]
+
+
+def _add_copies(kind: FieldType, data: Any) -> None:
+    kind = _kind_for(kind, data)
+    if kind.form == "object" and isinstance(data, dict):
+        for field in fields_of(kind.cls):
+            _add_copies(field.type, data.get(field.name))
+        for former, name in _renames(kind.cls):
+            if name in data:
+                data.setdefault(former, data[name])
+    elif kind.form == "dict" and isinstance(data, dict):
+        for value in data.values():
+            _add_copies(kind.parts[1], value)
+    elif kind.form in ("list", "tuple") and isinstance(data, list):
+        for part, item in zip(_item_types(kind, data), data, strict=False):
+            _add_copies(part, item)
 
 
 def _kind_for(kind: FieldType, data: Any) -> FieldType:

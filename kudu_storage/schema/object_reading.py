@@ -231,7 +231,7 @@ def from_json(kind: FieldType, data: Any) -> Any:
             return _constructor(kind.cls)(data)
         case "object" if isinstance(data, dict):
             return _constructor(kind.cls)({one.name: from_json(one.type, data[name]) for one in fields_of(kind.cls)
-                                           if (name := name_among(one, data)) is not None})
+                                           if (name := _nested_name(one, data)) is not None})
         case "union":
             for member in members_for(kind, data):
                 with suppress(*MISFITS):
@@ -252,6 +252,11 @@ def _distance(data: dict[str, Any], member: FieldType) -> tuple[bool, int]:
     return (any(one.type.choices and one.name in data and data[one.name] is not None
                 and data[one.name] not in map(plain_value, one.type.choices) for one in fields),
             len(data.keys() - {one.name for one in fields}))
+
+
+def _nested_name(field: Field, data: dict[str, Any]) -> str | None:
+    """JSON may have a renamed field under several names. Only the oldest is kept up to date by all releases."""
+    return next((name for name in (*reversed(field.former_names), field.name) if name in data), None)
 
 
 def key_of(kind: FieldType, text: str) -> Any:

@@ -146,7 +146,8 @@ def _needs_annotations(record: tuple[Any, ...]) -> bool:
 
 
 def _field_values(record: Any, schema: Schema, only: set[str] | None, *, is_update: bool = False) -> dict[str, Any]:
-    from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
+    from kudu_storage.schema import nested_fields, object_rows  # Programs without objects start faster this way.
 
     is_partial = is_update and hasattr(record, "model_fields_set")
-    return object_rows.row_of(record, schema, object_rows.given_fields(record) if is_partial else only)
+    row = object_rows.row_of(record, schema, object_rows.given_fields(record) if is_partial else only)
+    return nested_fields.with_former_names(type(record), schema, row)

@@ -20,7 +20,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model
 from kudu_storage.schema.field_values import column_of, stored_value
-from kudu_storage.schema.nested_fields import has_other_fields, with_other_fields
+from kudu_storage.schema.nested_fields import has_other_fields, with_former_names, with_other_fields
 from kudu_storage.schema.object_rows import given_fields, row_of
 from kudu_storage.schema.origins import UNREAD_FIELDS, Origin, Prepared, Receipt, assigned_fields, forget_assignments
 from kudu_storage.schema.plain_values import is_nan
@@ -150,7 +150,7 @@ class WriteBack(Prepared):
         for field in layout.json_fields if self._is_own_row else ():
             if (text := values.get(column := column_of(field, schema))) is not None:
                 values[column] = self._with_other_fields(field, text)
-        return values
+        return with_former_names(layout.cls, schema, values)
 
     def _leaves_out(self, field: Field, schema: Schema) -> bool:
         """Apply B2 to a field that was neither read nor assigned. Raises InvalidArgument."""

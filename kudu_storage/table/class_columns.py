@@ -10,6 +10,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.declarations import ARRAYS, JSON, OBJECTS, TEXT, Declaration
 from kudu_storage.schema.field_types import FieldType, fields_of
 from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
+from kudu_storage.schema.nested_fields import shadowed_alias
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import ANOTHER_FIELD
 
@@ -47,7 +48,8 @@ def check_defaults_of_none(cls: type, existing: Schema) -> None:
 
 def declarations_of(cls: type) -> dict[str, Declaration]:
     """Return what each field declares beyond the type of its column."""
-    return {field.name: Declaration((field.name, *field.aliases), _holds(field.type)) for field in fields_of(cls)}
+    return {field.name: Declaration((field.name, *field.aliases), _holds(field.type), shadowed_alias(field.type))
+            for field in fields_of(cls)}
 
 
 def _holds(kind: FieldType) -> str | None:

@@ -39,6 +39,7 @@ class Alterations(NamedTuple):
 def alterations_for(table: Schema, wanted: Schema, path: str | None = None) -> Alterations:
     """Return what the table needs for the wanted schema. Raises InvalidArgument with the column and the steps."""
     try:
+        _check_nested_aliases(wanted)
         matches = dict(_matches(table, wanted))
         _check_key(table, wanted, matches)
         added, changed = [], []
@@ -60,8 +61,18 @@ def alterations_for(table: Schema, wanted: Schema, path: str | None = None) -> A
 
 
 def for_a_new_table(wanted: Schema) -> Schema:
-    """Return the schema to create a table with, which then needs no alterations."""
+    """Return the schema to create a table with, which then needs no alterations. Raises InvalidArgument."""
+    _check_nested_aliases(wanted)
     return Schema(tuple(_with_record(column, wanted, column.name) for column in wanted))
+
+
+def _check_nested_aliases(wanted: Schema) -> None:
+    for name in wanted.names:
+        if (shadowed := declared(wanted, name).shadowed_alias) is not None:
+            field, alias = shadowed
+            raise InvalidArgument(f"in column {name!r}, {field} prefers its own name to its alias {alias!r}, so it "
+                                  "would miss what an older release writes",
+                                  advice=f"put {alias!r} first in its AliasChoices")
 
 
 def _matches(table: Schema, wanted: Schema) -> Iterator[tuple[str, ColumnSchema]]:

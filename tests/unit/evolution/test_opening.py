@@ -4,10 +4,11 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import pickle
+from typing import Annotated
 
 import pytest
 
-from kudu_storage import Tablet, schema_of
+from kudu_storage import FormerName, Tablet, schema_of
 from kudu_storage.errors import InvalidArgument
 
 COLUMNS = {"id": "int64 key", "n": "int32"}
@@ -41,6 +42,15 @@ def test_a_refused_start_alters_and_expires_nothing_and_holds_no_lock(tmp_path, 
         Tablet.open(tmp_path, create=schema_of(first | columns | {"more": "bool"}), evolve=True, **options)
     with Tablet.open(tmp_path) as table:
         assert table.schema.equals(schema_of(first)) and table.count() == 1
+
+
+@pytest.mark.parametrize(("evolve", "text"), [(False, '{"code":"1"}'), (True, '{"code":"1","zip":"1"}')])
+def test_only_a_table_that_evolves_stores_nested_fields_under_their_former_names(tmp_path, evolve, text):
+    address = dataclasses.make_dataclass("Address", [("code", Annotated[str, FormerName("zip")])])
+    shop = dataclasses.make_dataclass("Shop", [("id", int), ("address", address)])
+    with Tablet.open(tmp_path, create=schema_of(shop, "id"), evolve=evolve) as table:
+        table.insert(shop(1, address("1")))
+        assert table.get(1) == (1, text)
 
 
 def test_evolve_needs_a_schema(tmp_path):

@@ -88,6 +88,44 @@ def test_a_dataclass_declares_a_rename_with_its_former_name(place):
     assert new.get_object(renamed, 1).phone == "100" and old.get_object(FIRST, 2).tel == "200"
 
 
+@pytest.mark.parametrize("is_list", [False, True])
+@pytest.mark.parametrize("renamed", [
+    pydantic.create_model("Address", city=(str, ""), postcode=(str | None, pydantic.Field(None, alias="zip"))),
+    pydantic.create_model("Address", city=(str, ""), postcode=formerly("zip", "postcode")),
+    dataclasses.make_dataclass("Address", [("city", str), ("postcode", Annotated[str, FormerName("zip")])])],
+    ids=["alias", "choices", "dataclass"])
+def test_two_releases_read_each_others_changes_of_a_renamed_nested_field(place, renamed, is_list):
+    def release(nested):
+        cls = dataclasses.make_dataclass("Shop", [("id", int), ("address", list[nested] if is_list else nested | None)])
+        return place.start(cls), cls
+
+    def read(table, cls):
+        shop = table.get_object(cls, 1)
+        return shop, shop.address[0] if is_list else shop.address
+
+    old, new = release(pydantic.create_model("Address", zip=OPTIONAL)), release(renamed)
+    address = renamed("Oslo", "0150") if dataclasses.is_dataclass(renamed) else renamed(city="Oslo", zip="0150")
+    new[0].insert(new[1](1, [address] if is_list else address))
+    shop, address = read(*old)
+    assert address.zip == "0150"
+    address.zip = "0151"
+    old[0].update(shop)
+    shop, address = read(*new)
+    assert (address.postcode, address.city) == ("0151", "Oslo")
+    address.postcode = "0152"
+    new[0].update(shop)
+    assert read(*old)[1].zip == "0152"
+
+
+def test_a_nested_field_must_prefer_its_former_name(place):
+    def shop(*names):
+        return model(address=(pydantic.create_model("Address", postcode=formerly(*names)) | None, None))
+
+    place.start(model())
+    assert "put 'zip' first" in refusal(place, shop("postcode", "zip"), "column 'address', Address.postcode").advice
+    assert place.start(shop("zip", "postcode")).schema.names == ["id", "address"]
+
+
 def test_a_release_from_before_a_rename_is_refused_by_a_table_that_the_later_one_created(place):
     place.start(RENAMED).insert(RENAMED(id=1, phone="100"))
     assert "give the field the alias 'phone'" in refusal(place, FIRST, "are in column 'phone'").advice
