@@ -1,7 +1,7 @@
 """Builds objects from rows. Pure.
 
-pydantic converts the values of its own classes, and finds the fields of nested ones by their names and aliases. Only
-plain dataclasses and named tuples are converted here, by their annotations.
+pydantic converts the values of its own classes, and finds the fields of nested models by their names and aliases.
+Plain dataclasses and named tuples are converted here, by their annotations.
 """
 from __future__ import annotations
 
@@ -155,15 +155,9 @@ def _field_reader(cls: Any, field: Field) -> Reader | None:
     if not (is_validated(cls) and field.is_argument):
         return reader_of(field.type)
     reader = _model_reader(field.type)
-    return partial(_nested_value, field.type) if reader is json.loads and not is_model(cls) else reader
-
-
-def _nested_value(kind: FieldType, text: str) -> Any:
-    """Earlier releases stored more in pydantic's dataclasses than it restores, such as fields with `init=False`."""
-    data = json.loads(text)
-    with suppress(*MISFITS):
-        return from_json(kind, data)
-    return data
+    if reader is json.loads and not is_model(cls):
+        return lambda text: _from_json_if_known(field.type, json.loads(text))
+    return reader
 
 
 def _model_reader(kind: FieldType) -> Reader | None:
@@ -227,16 +221,27 @@ def from_json(kind: FieldType, data: Any) -> Any:
             return tuple(from_json(part, item) for part, item in zip(kind.parts, data, strict=True))
         case "dict" if isinstance(data, dict):
             return kind.cls({key_of(kind.parts[0], key): from_json(kind.parts[1], one) for key, one in data.items()})
-        case "object" if is_validated(kind.cls):
+        case "object" if is_model(kind.cls):
             return _constructor(kind.cls)(data)
         case "object" if isinstance(data, dict):
-            return _constructor(kind.cls)({one.name: from_json(one.type, data[name]) for one in fields_of(kind.cls)
+            convert = _from_json_if_known if is_validated(kind.cls) else from_json
+            return _constructor(kind.cls)({one.name: convert(one.type, data[name]) for one in fields_of(kind.cls)
                                            if (name := name_among(one, data)) is not None})
         case "union":
             for member in members_for(kind, data):
                 with suppress(*MISFITS):
                     return from_json(member, data)
     raise ValueError(f"{data!r:.80} does not match the annotation")
+
+
+def _from_json_if_known(kind: FieldType, data: Any) -> Any:
+    """Convert a value for a dataclass of pydantic, which converts or rejects the others.
+
+    Earlier releases stored more in them than pydantic restores, such as nested fields with `init=False`.
+    """
+    with suppress(*MISFITS):
+        return from_json(kind, data)
+    return data
 
 
 def members_for(union: FieldType, data: Any) -> Sequence[FieldType]:
@@ -273,8 +278,6 @@ def _constructor(cls: Any, extra: frozenset[str] = frozenset()) -> Reader:
     later = [field.name for field in fields_of(cls) if not field.is_argument]
 
     def construct(values: dict[str, Any]) -> Any:
-        if validate is not None:
-            values = dict(values)       # Another member of a union may get it next.
         assigned = {name: values.pop(name) for name in later if name in values}
         made = cls(**values) if validate is None else validate(values)
         for name, value in assigned.items():

@@ -151,6 +151,14 @@ def test_a_value_of_a_model_may_take_on_the_type_of_its_field(pydantic, create):
     assert (found.at, found.tags, found.inner["a"][0].color) == (NOON, ["a"], 1)
 
 
+def test_a_nested_dataclass_of_pydantic_takes_a_literal_of_an_enum(pydantic, create):
+    inner = pydantic.dataclasses.dataclass(make_dataclass("Inner", [("color", Literal[Color.RED])]))
+    outer = make_dataclass("Outer", [("id", int), ("inner", inner)])
+    tablet = create(outer, "id")
+    tablet.insert(written := outer(1, inner(Color.RED)))
+    assert tablet.to_objects(outer) == [written]
+
+
 def test_defaults_projections_and_fields_outside_the_constructor(create):
     @dataclass(kw_only=True)
     class Job:
