@@ -92,7 +92,7 @@ class Release:
 
     def __init__(self, sample, field="value", *, has_default=True, alias=None):
         annotation, self.value, default = SAMPLES[sample]
-        options = {} if alias is None else {"validation_alias": pydantic.AliasChoices(field, alias),
+        options = {} if alias is None else {"validation_alias": pydantic.AliasChoices(alias, field),
                                             "serialization_alias": alias}
         info = pydantic.Field(default if has_default else ..., **options)
         fields = {} if field is None else {field: (annotation, info)}
