@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text, debug_text
-from kudu_storage.schema.declarations import TEXT, declared
+from kudu_storage.schema.class_schema import declared
+from kudu_storage.schema.declarations import TEXT
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _DIFFERENCES_SHOWN = 5

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kudu_storage.schema.schema import ColumnSchema, Schema
+if TYPE_CHECKING:
+    from kudu_storage.schema.schema import ColumnSchema, Schema
 
 TEXT, JSON, ARRAYS, OBJECTS = "text", "JSON", "JSON arrays", "JSON objects"
 _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
@@ -26,28 +25,6 @@ class Declaration(NamedTuple):
     names: tuple[str, ...] = ()
     holds: str | None = None
     shadowed_alias: tuple[str, str] | None = None       # see nested_fields.py; it is not recorded
-
-
-@dataclass(frozen=True, repr=False, eq=False)
-class ClassSchema(Schema):
-    """The schema of a class. It equals a plain schema of the same columns."""
-
-    declarations: Mapping[str, Declaration] = field(default_factory=dict)
-
-    def __eq__(self, other: object) -> bool:
-        return self.columns == other.columns if type(other) in (Schema, ClassSchema) and isinstance(other, Schema) \
-            else NotImplemented
-
-    __hash__ = Schema.__hash__
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return ClassSchema, (self.columns, self.declarations)
-
-
-def declared(schema: Schema, name: str) -> Declaration:
-    """Return what the schema's class declares about a column. Its own name comes first."""
-    declarations = schema.declarations if isinstance(schema, ClassSchema) else {}
-    return declarations.get(name, Declaration((name,)))
 
 
 def recorded(column: ColumnSchema) -> Declaration:

@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import column_text
-from kudu_storage.schema.declarations import JSON, TEXT, ClassSchema, Declaration, comment_with, declared, recorded
+from kudu_storage.schema.class_schema import ClassSchema, declared
+from kudu_storage.schema.declarations import JSON, TEXT, Declaration, comment_with, recorded
 from kudu_storage.schema.rules import COMMENT_BYTES_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
 

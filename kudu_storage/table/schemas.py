@@ -9,7 +9,7 @@ from kudu_storage._native.columns.arrow_fields import arrow_fields
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
 from kudu_storage.schema.builder import SchemaBuilder, schema_builder
-from kudu_storage.schema.declarations import ClassSchema
+from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.frames import is_nameless_index, with_named_index
 from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.user_types import KuduType

@@ -38,7 +38,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
-from kudu_storage.schema.declarations import ClassSchema
+from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import At
