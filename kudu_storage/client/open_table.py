@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -16,8 +16,10 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.partial_row import PartialRow, StrictRow
 from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -109,12 +111,16 @@ class OpenTable:
         return self.info.version_column
 
     @property
+    def _identity(self) -> Hashable:
+        return self.info.id
+
+    @property
     def _write_schema(self) -> Schema:
         return self.info.client_schema
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        row = self._row_class(self.info.client_schema, record, kind)
+        row = self._row_class(self.info.client_schema, prepared(record, kind, self.info.id, expect), kind)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))
@@ -139,7 +145,7 @@ class OpenTable:
 
     async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
         deadline = Deadline(required_timeout(timeout, "an alteration"))
-        return await cluster.catalog.add_columns(self.info, lambda schema: missing_columns(schema, columns), deadline)
+        return await cluster.catalog.alter_as_needed(self.info, lambda found: missing_columns(found, columns), deadline)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""
@@ -148,7 +154,7 @@ class OpenTable:
     def __getitem__(self, key: str | int) -> Column:
         if isinstance(key, int):
             return Column(self, self.info.schema.columns[key])
-        position = self.info.schema.find(key)
+        position = position_of_field(self.info.schema, key)
         if position is None:
             raise KeyError(key)
         return Column(self, self.info.schema.columns[position])

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Never, Self, TypeVar
 
@@ -62,6 +62,7 @@ class AsyncScanner(ScanBuilder, AsyncScanReads):
     def __init__(self, tablet: Tablet, threads: Threads) -> None:
         super().__init__(tablet._backend.scan_opener(), None)
         self._tablet, self._threads = tablet, threads
+        self._of_table(tablet._identity)
 
     async def count(self) -> int:
         """Return the number of rows."""
@@ -148,7 +149,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
              disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
-             allow_added_columns: bool = False,
+             allow_added_columns: bool = False, evolve: bool = False,
              key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
              ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
              history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
@@ -161,7 +162,7 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
         return _Opening(cls, path, functools.partial(
             Tablet.open, path, tablet_id, create=create, table_name=table_name, fs_data_dirs=fs_data_dirs,
             fs_metadata_dir=fs_metadata_dir, disk=disk, read_only=read_only, shared=shared, timeout=timeout,
-            allow_added_columns=allow_added_columns, **given_options(locals(), unknown)))
+            allow_added_columns=allow_added_columns, evolve=evolve, **given_options(locals(), unknown)))
 
     async def close(self, *, timeout: Duration | None = None) -> None:
         """Complete the writes that this event loop has queued, and close the tablet. It is closed even if cancelled.
@@ -240,12 +241,16 @@ class AsyncTablet(AsyncTableMethods[AsyncScanner]):
 
     # -- writing -------------------------------------------------------------------------------------------------------
     @property
+    def _identity(self) -> Hashable:
+        return self.blocking._identity
+
+    @property
     def _write_schema(self) -> Schema:
         return self.schema
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        return with_its_key(WriteOperation(kind, self.schema, record, expect))
+        return with_its_key(WriteOperation(kind, self.schema, record, expect, self.blocking._backend.identity))
 
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         await self._threads.get().write(lambda: self.blocking._with_columns(columns, timeout), seconds(timeout))

@@ -38,6 +38,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
+from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import At
@@ -185,8 +186,8 @@ class SharedTabletBackend(WritableTabletBackend):
 
     def new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         if (service := self._membership.link.local) is not None:
-            return WriteOperation(kind, service.tablet.rows.schema, record, expect)
-        return self._guest.with_schema(lambda schema: WriteOperation(kind, schema, record, expect))
+            return WriteOperation(kind, service.tablet.rows.schema, record, expect, self.identity)
+        return self._guest.with_schema(lambda schema: WriteOperation(kind, schema, record, expect, self.identity))
 
     @property
     def known_schema(self) -> Schema:
@@ -300,6 +301,9 @@ def open_shared(roots: ServerRoots, fs_metadata_dir: object, options: Options, t
     directory, *data_dirs = (os.path.realpath(root) for root in (roots.wal_root, *roots.data_roots))
     arguments.update(options, fs_data_dirs=[] if data_dirs == [directory] else data_dirs,
                      fs_metadata_dir=os.path.realpath(roots.metadata_root) if fs_metadata_dir else "")
+    for name in ("create", "schema"):
+        if isinstance(schema := arguments.get(name), ClassSchema):      # An owner of release 0.6 lacks that class.
+            arguments[name] = Schema(schema.columns)
     if (ttl := Ttl.of(arguments.pop("ttl", None))) is not None:
         arguments["ttl"] = tuple(ttl)
     if options.get("history_seconds") is not None:      # An owner of release 0.4 takes only a number.

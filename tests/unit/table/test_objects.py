@@ -85,11 +85,14 @@ def create(tmp_path):
             Tablet.create(tmp_path / "t", schema_of(*arguments, **named), durability="os"))
 
 
-@pytest.mark.parametrize("kind", ["dataclass", "named tuple", pytest.param("model", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", ["dataclass", "named tuple", pytest.param("model", marks=pytest.mark.slow),
+                                  pytest.param("pydantic's dataclass", marks=pytest.mark.slow)])
 def test_each_type_of_field_comes_back_as_it_was_written(kind, create, request):
     fields = [*((f"f{i}", annotation) for i, (annotation, _, _) in enumerate(VALUES)), ("id", UUID)]
     if kind == "model":
         cls = request.getfixturevalue("pydantic").create_model("All", __config__={"strict": True}, **dict(fields))
+    elif kind == "pydantic's dataclass":
+        cls = request.getfixturevalue("pydantic").dataclasses.dataclass(make_dataclass("All", fields))
     else:
         cls = (make_dataclass if kind == "dataclass" else NamedTuple)("All", fields)
     written = cls(id=ONE, **{f"f{i}": value for i, (_, value, _) in enumerate(VALUES)})
@@ -117,12 +120,13 @@ def test_a_value_that_would_come_back_changed_is_refused(create):
 def test_a_model_that_a_read_would_change_or_reject_is_refused(pydantic, create):
     tablet = create({"id": "int64 key", "v": "string"})
     for annotation, value in [
-            (pydantic.Json[str], '"1"'), (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]),
-            ((str, pydantic.Field("", min_length=1)), None), (pydantic.Base64Str, "WVdKalpBPT0=")]:
+            (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]), (dict[str, Any], {"a": ONE}),
+            ((str, pydantic.Field("", min_length=1)), None),
+            (Annotated[str, pydantic.AfterValidator("({})".format)], "a")]:
         model = pydantic.create_model("One", id=int, v=annotation)(id=1, **({"v": value} if value else {}))
         with pytest.raises(InvalidArgument, match="would not be read back"):
             tablet.insert(model)
-    tablet.insert(model.model_dump())
+    tablet.insert({"id": 1, "v": "a"})
     assert tablet.to_objects(type(model)) == [model]
     tablet.delete(model)
 
@@ -145,6 +149,14 @@ def test_a_value_of_a_model_may_take_on_the_type_of_its_field(pydantic, create):
     tablet.update(Outer.model_construct(tags=["a"]))
     found = tablet.get_object(Outer, ONE)
     assert (found.at, found.tags, found.inner["a"][0].color) == (NOON, ["a"], 1)
+
+
+def test_a_nested_dataclass_of_pydantic_takes_a_literal_of_an_enum(pydantic, create):
+    inner = pydantic.dataclasses.dataclass(make_dataclass("Inner", [("color", Literal[Color.RED])]))
+    outer = make_dataclass("Outer", [("id", int), ("inner", inner)])
+    tablet = create(outer, "id")
+    tablet.insert(written := outer(1, inner(Color.RED)))
+    assert tablet.to_objects(outer) == [written]
 
 
 def test_defaults_projections_and_fields_outside_the_constructor(create):
