@@ -147,6 +147,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
     rows = ArrowRows(source_of(data, schema), empty := RowBatch(schema), operation)
     stream = _Stream(cluster, table, operation, timeout_s, error_limit)
     more, fill = True, queue.filler_of(data)
+    ends_turn = fill is not ArrowRows.fill
     failure: Exception | None = None
     try:
         while more and stream.lost is None:
@@ -158,6 +159,9 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
             if batch.count:
                 await stream.put(batch)
                 queue.note_progress()
+            if ends_turn:       # table/write_queue.F5
+                await stream.finish()
+                ends_turn = False
         await stream.finish()
     except asyncio.CancelledError:
         stream.give_up(queue)

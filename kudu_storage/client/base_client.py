@@ -98,7 +98,8 @@ class BaseClient:
         if version_column is not None:
             version_column_in(schema, version_column)
         schema = for_a_cluster(schema)
-        await self.cluster.catalog.create(name, schema, partitioning.partitions(schema), self._deadline(),
+        partitions = partitioning.partitions(schema, self.settings.strict_values)
+        await self.cluster.catalog.create(name, schema, partitions, self._deadline(),
                                           num_replicas=n_replicas, owner=owner, comment=comment, extra_configs=configs)
 
     async def _table_names(self, containing: str | None, *, soft_deleted: bool) -> list[str]:

@@ -82,6 +82,11 @@ class Gathering:
             batches.append(batch)
         self.size_bytes = size_bytes
 
+    def operations(self) -> list[list[WriteOperation]]:
+        """Return the operations, by table."""
+        return [[op for batch in batches for op in batch.operations[:batch.rows.count]]
+                for batches in self._tables.values()]
+
     def take(self) -> list[list[Batch]]:
         """Remove and return all batches, by table."""
         taken, self._tables, self.size_bytes = self._tables, {}, 0

@@ -64,7 +64,7 @@ class OpenTable:
     _session_row_class = PartialRow
 
     def __init__(self, info: TableInfo, strict_values: bool = False) -> None:
-        self.info = info
+        self.info, self._strict_values = info, strict_values
         if strict_values:
             self._row_class = self._session_row_class = StrictRow
 

@@ -46,7 +46,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.keys import encoded_key_of
-from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
@@ -156,7 +156,7 @@ class ScanSettings(Generic[_Table]):
 
     def new_bound(self) -> PartialRow:
         """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
-        return PartialRow(self.table.info.client_schema)
+        return BoundRow(self.table.info.client_schema)
 
     def add_lower_bound(self, bound: PartialRow | Record) -> Self:
         """Read only rows whose primary key is greater than or equal to `bound`."""
@@ -167,7 +167,7 @@ class ScanSettings(Generic[_Table]):
         return self._set(upper_key=min(self._spec.upper_key or key, key))
 
     def _key(self, bound: PartialRow | Record) -> bytes:
-        row = bound if isinstance(bound, PartialRow) else PartialRow(self.table.info.client_schema, bound)
+        row = bound if isinstance(bound, PartialRow) else BoundRow(self.table.info.client_schema, bound)
         try:
             return encoded_key_of(row)
         except InvalidArgument as error:

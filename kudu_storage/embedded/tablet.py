@@ -490,7 +490,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         """
         backend = self._writable_for("new_session()")
         session = Session(
-            backend.writer(), flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
+            backend.writer(), backend, flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
             error_limit=bounded(error_limit, "the number of errors to keep"),
             flush_interval=seconds(flush_interval, "an interval") or 0.0)
         return backend.keeping(session) if backend.can_change_owner else session    # A local leader stays open anyway.

@@ -68,6 +68,8 @@ class Database:
         self.root = import_duckdb().connect(config={"python_enable_replacements": False,
                                                     **({} if may_spill else {"temp_directory": ""})})
         self._pid, self.may_spill = os.getpid(), may_spill
+        # A time without a zone is in UTC, as in schema/cell_rules.py. DuckDB refuses this setting in `config`.
+        self.root.execute("SET GLOBAL TimeZone = 'UTC'")
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
         self.definitions = Definitions(self.root)

@@ -6,15 +6,18 @@ D2  No write to Kudu runs within DuckDB's transaction, because ROLLBACK would se
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl import CreateTable, DdlResult, Listing, Statement, parse_ddl
 from kudu_storage.query.ddl.names import find_name
 from kudu_storage.query.ddl.refusals import may_be_refused
 from kudu_storage.query.dml.parser import Change, Insert, parse_dml
 from kudu_storage.query.dml.placeholders import combined, values_by_name
+from kudu_storage.query.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.query.row_stream import add_outcome
 from kudu_storage.query.row_writer import RowWriter
 from kudu_storage.query.single_run import names_pipe
@@ -22,6 +25,7 @@ from kudu_storage.query.source import WritableCatalog
 from kudu_storage.query.sql_text import Kind, Script, SqlStatement, fold, literal, quote, script_of
 from kudu_storage.query.sql_text.columns import description_of
 from kudu_storage.query.writes import OWN_SCHEMAS
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
@@ -53,6 +57,8 @@ class Dispatcher:
         As in DuckDB, the values belong to the last statement. With `is_many`, that runs once for each set in them.
         """
         script = script_of(query)
+        if not is_many and has_nanoseconds(values) and script.statements and script.statements[-1].kind is Kind.QUERY:
+            script = self._with_exact_times(script, values)
         if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) for one in script) and not (
                 len(script.statements) > 1 and not is_many and names_pipe(script.statements[-1], values)):
             return finish(Remainder(script, values))
@@ -71,6 +77,19 @@ class Dispatcher:
                 add_outcome(error, f"the script ended at statement {done_count + 1} of {len(earlier) + 1}, and earlier "
                                    "ones are not undone")
             raise
+
+    def _with_exact_times(self, script: Script, values: object) -> Script:
+        def find_schema(path: Sequence[str]) -> Schema | None:
+            return None if (name := self._find_table(path)) is None else self._catalog.open(name).schema
+
+        *earlier, last = script
+        # DuckDB reports a wrong query. A tree may also be too deep, or lack a field (syntax.X1).
+        with suppress(KuduStorageError, RecursionError, LookupError):
+            tree = self._connection._database.definitions.tree_of(last.text) or {}
+            text = with_exact_times(last.text, tree, cache(find_schema), values_by_name(last.placeholders, values))
+            if text != last.text:
+                return script_of("\n;".join([*(statement.text for statement in earlier), text]))
+        return script
 
     def _may_be_kudus(self, statement: SqlStatement) -> bool:
         return statement.kind is Kind.SHOW_DEFINITION or (

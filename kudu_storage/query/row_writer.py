@@ -19,7 +19,7 @@ from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_qu
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
 from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
 from kudu_storage.query.interrupts import interruptible
-from kudu_storage.query.rounded_inputs import may_be_rounded, refuse_rounded
+from kudu_storage.query.rounded_inputs import may_be_rounded, with_exact_inputs
 from kudu_storage.query.row_stream import (
     NOTHING_WRITTEN,
     RowStream,
@@ -100,8 +100,9 @@ class RowWriter:
         with _before_writing():
             if may_be_rounded(self._statement, values):
                 with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field (syntax.X1)
-                    refuse_rounded(connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
-                                   values, lambda tree: connection._unoptimized_plan(self._statement, tree, values))
+                    text = with_exact_inputs(
+                        text, connection._database.definitions.tree_of(text) or {}, cache(self._find_schema), values,
+                        lambda tree: connection._unoptimized_plan(self._statement, tree, values))
             if may_read_text_file(self._statement):
                 tables = {*map(fold, self._catalog.names()), *connection._shadowed}
                 text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)

@@ -5,8 +5,10 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.listing import unlisted
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.bounds import key_cell_above, least_key_cell
 from kudu_storage.schema.cell_text import debug_text, type_name
-from kudu_storage.schema.plain_values import is_nan, pandas_row
+from kudu_storage.schema.plain_values import is_nan, pandas_row, warn_of_nan
 from kudu_storage.schema.raw_cells import any_cell_of, cell_of
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import check_positions, row_by_name
@@ -55,6 +57,8 @@ class PartialRow:
         """`kind` is that of the operation which the row is for."""
         if type(record) is not tuple and type(record) is not dict:
             record = _by_name(record, self.schema, kind)
+        elif type(record) is dict and kind is not None:
+            warn_of_nan(record, self.schema)
         if isinstance(record, Mapping):
             for key, value in record.items():
                 self[key] = value
@@ -96,10 +100,45 @@ class PartialRow:
 
     def __repr__(self) -> str:
         """Format the row as Kudu's tools do: `int64 k=1, string s="x"`."""
-        return ", ".join(
-            f"{type_name(column)} {column.name}="
-            f"{debug_text(column, None if value is None else any_cell_of(column, value))}"
-            for column, value in zip(self.schema, self.values, strict=True) if value is not UNSET)
+        return ", ".join(f"{type_name(column)} {column.name}={self._text_of(i)}"
+                         for i, column in enumerate(self.schema) if self.values[i] is not UNSET)
+
+    def _text_of(self, i: int) -> str:
+        column, value = self.schema.columns[i], self.values[i]
+        return debug_text(column, None if value is None else any_cell_of(column, value))
+
+
+class BoundRow(PartialRow):
+    """A partial row for the bound of a scan or of a range partition. It keeps a value between two keys as it is."""
+
+    __slots__ = ("_cells_above",)
+
+    def __init__(self, schema: Schema, record: Record = None) -> None:
+        self._cells_above: dict[int, bytes] = {}        # of such values, by position
+        super().__init__(schema, record)
+
+    def set_loc(self, i: int, value: Any) -> None:
+        """Set the column at position `i`. Raises IndexError if there is no such column."""
+        if not 0 <= i < self.schema.key_column_count:
+            super().set_loc(i, value)
+            return
+        try:
+            self.values[i] = cell_value(self.schema.columns[i], value, Leniency.SAME_VALUE)
+            self._cells_above.pop(i, None)
+        except InvalidArgument:
+            if (above := key_cell_above(self.schema.columns[i], value)) is None:
+                raise
+            self.values[i], self._cells_above[i] = value, above
+
+    def cells(self) -> dict[int, bytes]:
+        """Return the encoded cells of the least key that is not below the bound, by position."""
+        columns, first = self.schema.columns, min(self._cells_above, default=len(self.values))
+        return {i: cell_of(columns[i], value) if i < first else self._cells_above[i] if i == first else
+                least_key_cell(columns[i]) for i, value in enumerate(self.values)
+                if value is not UNSET and value is not None}
+
+    def _text_of(self, i: int) -> str:
+        return repr(self.values[i]) if i in self._cells_above else super()._text_of(i)
 
 
 class UntruncatedRow(PartialRow):
@@ -107,6 +146,13 @@ class UntruncatedRow(PartialRow):
 
     __slots__ = ()
     _leniency = Leniency.ROUNDED
+
+
+class UnroundedRow(PartialRow):
+    """A row that also refuses the values that kudu-python rounds."""
+
+    __slots__ = ()
+    _leniency = Leniency.SAME_VALUE
 
 
 class StrictRow(PartialRow):

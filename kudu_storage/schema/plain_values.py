@@ -6,10 +6,13 @@ from __future__ import annotations
 
 import datetime
 import math
+import sys
 from array import array
 from decimal import Decimal
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
+
+from kudu_storage.common.caller_warnings import warn_caller
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -86,6 +89,19 @@ def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
         return None
     keeps_nan = {column.name for column in schema if not column.nullable}
     return {key: None if is_nan(value) and key not in keeps_nan else value for key, value in values.items()}
+
+
+def warn_of_nan(record: dict[Any, Any], schema: Schema) -> None:
+    """Warn of a NaN that may come from `frame.to_dict("records")`, where it is missing. `math.nan` is always meant."""
+    if "pandas" not in sys.modules:
+        return
+    for name, value in record.items():
+        if isinstance(value, float) and value != value and value is not math.nan:
+            position = schema.find(name)
+            if position is not None and (column := schema.columns[position]).nullable \
+                    and column.type.name in ("FLOAT", "DOUBLE"):
+                warn_caller(f"column {name!r} ({column.type.name}): a dict's NaN is stored as NaN, but that of a "
+                            "pandas frame as NULL; try: upsert_arrow(frame) or None for NULL, or math.nan for NaN")
 
 
 def _of_numpy(value: Any, name: str) -> Any:

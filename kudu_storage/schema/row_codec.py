@@ -18,7 +18,7 @@ unreadable request raises BadFormat for malformed bytes, or Contradiction for sc
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
 from enum import IntEnum
 from typing import Final
@@ -164,6 +164,11 @@ def decode_row_operations(rows: bytes, indirect_data: bytes, client_schema: Sche
     return _Decoder(rows, indirect_data, client_schema, tablet_schema, auto_incrementing_counter, cell_bytes_max).all()
 
 
+def given_operations(rows: bytes, indirect_data: bytes, schema: Schema) -> list[tuple[RowOp, dict[int, bytes | None]]]:
+    """Return the operations as encode_row_operations() takes them: with only the client's cells, and unchecked."""
+    return list(_Decoder(rows, indirect_data, schema, schema, None, 0).given())
+
+
 class _Decoder:
     """The position in one request's bytes, and the state that all its rows share."""
 
@@ -193,6 +198,12 @@ class _Decoder:
                 self._mutation(operation)
             operations.append(operation)
         return operations
+
+    def given(self) -> Iterator[tuple[RowOp, dict[int, bytes | None]]]:
+        while self.at < len(self.rows):
+            op, (isset, null) = self._op(), self._bitmaps()
+            yield op, {i: None if column.nullable and _bit(null, i) else self._cell(column)
+                       for i, column in enumerate(self.client) if _bit(isset, i)}
 
     def _op(self) -> RowOp:
         number = self._take(1, "operation type")[0]

@@ -1,7 +1,7 @@
 """What the client's rows take beyond cell_rules.py, because kudu-python takes it. Pure.
 
 A value that the rules refuse is replaced as kudu-python would replace it, and the rules then judge the replacement. One
-that means the same, as 1 does for True, is taken silently. Any other is refused in a key, and warns elsewhere.
+that means the same, as 1 does for True, is taken silently. Any other gives a warning.
 """
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def cell_value(column: ColumnSchema, value: Any, leniency: Leniency = Leniency.T
             # Once they are text, the RowBatch no longer refuses bytes that are not UTF-8.
             return found if leniency or not isinstance(plain, bytes | bytearray | memoryview) else bytes(plain)
     except MISFITS as reason:
-        return _replaced(column, value, reason, min(leniency, Leniency.SAME_VALUE) if column.is_key else leniency)
+        return _replaced(column, value, reason, leniency)
     if not column.nullable:
         raise _invalid(f"column not nullable: {column.name} {column.type.name} NOT NULL")
     return None

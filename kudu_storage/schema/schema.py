@@ -205,9 +205,9 @@ class Schema:
 
     def new_row(self, record: Record = None) -> PartialRow:
         """Return a partial row of this schema, for use as a scan bound or a range partition bound."""
-        from kudu_storage.schema.partial_row import PartialRow
+        from kudu_storage.schema.partial_row import BoundRow
 
-        return PartialRow(self, record)
+        return BoundRow(self, record)
 
     @staticmethod
     def get_auto_incrementing_column_name() -> str:

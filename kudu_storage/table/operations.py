@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.plain_values import pandas_row
+from kudu_storage.schema.plain_values import pandas_row, warn_of_nan
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import row_by_name
 from kudu_storage.schema.row_codec import RowOp
@@ -42,6 +42,7 @@ class WriteOperation:
             self.values: list[Any] = list(record)
             return
         if type(record) is dict:
+            warn_of_nan(record, schema)
             values = self.values = [UNSET] * len(schema.columns)
             for name, value in record.items():
                 position = schema.find(name)

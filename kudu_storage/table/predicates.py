@@ -13,6 +13,7 @@ from typing import Any, Literal, NoReturn, TypeAlias
 from kudu_storage.common.arguments import values_in
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
+from kudu_storage.schema.bounds import cell_below
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.keys import decode_key, encode_key_cell, prefix_end
 from kudu_storage.schema.plain_values import is_missing
@@ -149,7 +150,12 @@ class Column:
         if isinstance(value, Column | _Condition):
             raise WrongType(f"column {self.name!r} can only be compared with a constant value",
                             advice="filter the results")
-        return Predicate(self.name, kind, (self._cell(value),), self.spec)
+        try:
+            return Predicate(self.name, kind, (self._cell(value),), self.spec)
+        except InvalidArgument:
+            if kind == "eq" or (below := cell_below(self.spec, value)) is None:
+                raise
+        return Predicate(self.name, "le" if kind in ("lt", "le") else "gt", (below,), self.spec)
 
     def _cell(self, value: Any) -> bytes:
         return cell_of(self.spec, value)

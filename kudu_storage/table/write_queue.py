@@ -8,14 +8,16 @@ concurrent tasks share their round trips and syncs. A write of several steps, su
  F3  A write that has timed out or was cancelled before it began is dropped. One that has begun is told to stop.
  F4  A turn runs in the task that awaits it, so a coroutine that is never awaited writes nothing. One that has not
      started when it is due loses its place, and takes a new one when it starts.
- F5  A stream whose source takes SOURCE_PATIENCE_S for a batch goes on beside the later writes, because that source may
-     be waiting for one of them. Closing waits only STREAM_END_S for it, because it may be endless.
+ F5  A stream may be endless, so its turn is for one batch. Its later batches alternate with the later writes. So does
+     the first if its source takes SOURCE_PATIENCE_S for it, because that source may be waiting for one of them. Closing
+     waits only STREAM_END_S for a stream.
  F6  A cancelled stream asks its source for nothing more. The program's exit waits for a read that has begun, because a
      daemon thread that wakes within pyarrow during the exit aborts the process.
 """
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import itertools
 import time
@@ -64,6 +66,7 @@ class _Turn:
     admitted: asyncio.Future[None] | None = None    # None unless its task has had to wait
     reading_since: float | None = None              # The thread that reads its stream writes it.
     rows: ArrowRows | None = None                   # while that thread reads them
+    has_filled = False                              # whether that thread has read a batch
 
     def __init__(self, queue: WriteQueue) -> None:
         self.queue = queue
@@ -80,7 +83,10 @@ class _Turn:
             self.ended.set_result(None)
 
     def fill(self, rows: ArrowRows, batch: RowBatch, *limits: int) -> bool:
-        self.rows, self.reading_since = rows, time.monotonic()
+        if self.has_filled and not self.ended.done():
+            with contextlib.suppress(RuntimeError):     # The loop is closed.
+                self.queue.loop.call_soon_threadsafe(self.leave)        # F5
+        self.rows, self.reading_since, self.has_filled = rows, time.monotonic(), True
         try:
             return self in self.queue._streams and rows.fill(batch, *limits)
         finally:
@@ -189,7 +195,10 @@ class WriteQueue:
         request.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     def filler_of(self, data: object) -> Callable[..., bool]:
-        """Return the `ArrowRows.fill` for the present turn's frame or stream (F5)."""
+        """Return the `ArrowRows.fill` for the present turn's frame or stream (F5).
+
+        Call it for a second batch only when no later write can overtake the first.
+        """
         is_independent = hasattr(type(data), "__len__") or isinstance(data, ArrowStream)
         if is_independent or self._holder is None:
             return ArrowRows.fill

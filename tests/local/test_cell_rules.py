@@ -5,7 +5,12 @@ import asyncio
 import contextlib
 import datetime
 import json
+import math
+import operator
+import os
 import pickle
+import subprocess
+import sys
 import uuid
 from dataclasses import make_dataclass
 from decimal import Decimal
@@ -140,14 +145,29 @@ def test_the_first_object_of_a_pandas_column_does_not_decide_about_the_others(ne
 
 @pytest.mark.slow
 @pytest.mark.frames
-def test_sql_says_when_it_takes_a_naive_time_in_a_zone_that_its_connection_has_not_chosen(tmp_path, caplog):
+def test_sql_takes_a_naive_time_as_utc_unless_a_zone_is_set(tmp_path):
     pytest.importorskip("duckdb")
     with Tablet.create(tmp_path, schema_of({"k": "timestamp key", "n": "int8"}), table_name="t") as table:
-        sql(table, "SET TimeZone = 'Asia/Seoul'; UPSERT INTO t VALUES (?, 1::FLOAT)", params=[NOON])
-        assert "TimeZone" not in caplog.text and table.get(NOON.replace(hour=3))["n"] == 1
-        for _ in range(2):
-            sql(table, "SET GLOBAL TimeZone = 'Asia/Seoul'; UPSERT INTO t VALUES (?, 2)", params=[NOON])
-        assert caplog.text.count("TimeZone Asia/Seoul") == 1 and table.count() == 1
+        table.insert((NOON, 0))
+    script = ("UPDATE t SET n = 1 WHERE k = '2026-03-14 12:00'; INSERT INTO t VALUES ('2026-03-14 13:00', 2); "
+              "SET TimeZone = 'Asia/Seoul'; INSERT INTO t VALUES ('2026-03-14 12:00', 3)")
+    program = f"import kudu_storage as k\nwith k.Tablet.open({str(tmp_path)!r}) as t: t.sql({script!r}, writable=True)"
+    subprocess.run([sys.executable, "-c", program], env={**os.environ, "TZ": "America/New_York"}, check=True)
+    with Tablet.open(tmp_path) as table:
+        assert {row["k"].hour: row["n"] for row in table.to_rows()} == {12: 1, 13: 2, 3: 3}
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_the_nan_of_a_frames_records_gives_a_warning(new_table):
+    table = new_table({"k": "int8 key", "v": "double"})
+    [record] = pytest.importorskip("pandas").DataFrame({"k": [1], "v": [None]}, dtype=float).to_dict("records")
+    for write in (table.upsert, table.new_upsert, lambda row: table.upsert_many([row])):
+        with pytest.warns(UserWarning, match="stored as NaN") as caught:
+            write(record)
+        assert [warning.filename for warning in caught] == [__file__]
+    table.insert({"k": 2, "v": math.nan})
+    assert [math.isnan(row["v"]) for row in table.to_rows()] == [True, True]
 
 
 @pytest.mark.parametrize(("name", "text", "options"), [
@@ -198,13 +218,66 @@ def test_the_client_warns_of_a_changed_cell_or_refuses_it_on_request(client, kin
     assert table.scanner().read_all_tuples() == [(1, stored)]
 
 
-@pytest.mark.parametrize(("kind", "given"), [("int8", 3.9), ("varchar(2)", "abc"), ("date", NOON)])
-def test_the_bound_of_a_partition_is_never_truncated(kind, given):
-    for add in (kudu.Partitioning.add_range_partition, kudu.Partitioning.add_range_partition_split):
-        partitioning = kudu.Partitioning().set_range_partition_columns("k")
-        add(partitioning, [given])
-        with pytest.raises(InvalidArgument, match="cannot hold"):
-            partitioning.partitions(schema_of({"k": f"{kind} key"}))
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "given", "stored"), [("int8", 3.9, 3), ("varchar(2)", "abc", "ab"),
+                                                       ("date", NOON, NOON.date())])
+def test_a_key_and_the_bound_of_its_partition_are_truncated_alike_unless_values_are_strict(client, kind, given, stored):
+    schema, name = schema_of({"k": f"{kind} key"}), f"t{next(NUMBERS)}"
+    partitioning = kudu.Partitioning().set_range_partition_columns("k").add_range_partition(schema.new_row([given]))
+    with pytest.warns(UserWarning, match="changed to fit"):
+        client.create_table(name, schema, partitioning, n_replicas=1)
+    with pytest.warns(UserWarning, match="changed to fit"), client.new_session() as session:
+        session.apply(client.table(name).new_insert([given]))
+    with kudu.connect(client.master_addrs, strict_values=True) as strict:
+        alterer = strict.new_table_alterer(strict.table(name))
+        alterer.drop_range_partition([given])
+        for refused in (lambda: strict.create_table("other", schema, partitioning, n_replicas=1), alterer.alter,
+                        lambda: strict.table(name).new_insert([given])):
+            with pytest.raises(InvalidArgument, match="cannot hold"):
+                refused()
+    assert client.table(name).to_rows() == [(stored,)]
+
+
+# -- bounds between two values -----------------------------------------------------------------------------------------
+@pytest.mark.parametrize(("kind", "below", "bound", "above"), [
+    ("int8", 3, 3.9, 4), ("int8", -4, Decimal("-3.1"), -3), ("varchar(2)", "ab", "abc", "ac"),
+    ("decimal(4, 1)", Decimal("-5"), -4.91, Decimal("-4.9")), ("date", "2026-03-14", NOON, "2026-03-15"),
+    ("timestamp", -1, "1969-12-31T23:59:59.9999999", 0), ("timestamp", -1, pyarrow.scalar(-1, "timestamp[ns]"), 0),
+    ("double", 2**53, 2**53 + 1, 2**53 + 2), ("double", -2**53 - 4, -2**53 - 3, -2**53 - 2),
+    ("float", 2**24 + 2, Decimal("16777219.1"), 2**24 + 4), ("float", -2**24 - 2, Decimal("-16777216.1"), -2**24)])
+def test_a_bound_between_two_values_separates_them(new_table, kind, below, bound, above):
+    def found(scanner):
+        return sorted(row["n"] for row in scanner.to_rows())
+
+    is_key = kind not in ("double", "float")
+    table = new_table({"v": f"{kind} key", "n": "int8 key"} if is_key else {"n": "int8 key", "v": kind})
+    table.insert_many([{"v": below, "n": 100}, {"v": above, "n": -100}])
+    for compare, n in (operator.lt, 100), (operator.le, 100), (operator.gt, -100), (operator.ge, -100):
+        assert found(table.scan(compare(table["v"], bound))) == [n]
+    with pytest.raises(InvalidArgument):
+        table["v"].in_list([bound])
+    for key in [(bound, 0), table.schema.new_row({"n": 0, "v": bound})] if is_key else ():
+        assert found(table.scanner().add_lower_bound(key)) == [-100]
+        assert found(table.scanner().add_exclusive_upper_bound(key)) == [100]
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_sql_rounds_a_bound_in_the_direction_that_keeps_its_rows(new_table):
+    pandas, _ = map(pytest.importorskip, ("pandas", "duckdb"))
+    table, between = new_table({"k": "int8 key", "t": "timestamp", "n": "int8"}), pandas.Timestamp(7001, tz="UTC")
+    table.insert_many([(7, 7, 0), (8, 8, 0)])
+    for number, (condition, value, keys) in enumerate([
+            ("t < ?", between, [7]), ("t <= ?", between, [7]), ("? < t", between, [8]), ("t >= ?", between, [8]),
+            ("t BETWEEN $1 AND $1", between, []), ("'é' <> '' AND t < ?::TIMESTAMPTZ", between, [7]),
+            ("t - INTERVAL 1 DAY >= ? - INTERVAL 1 DAY", between, [8]), ("t > date_trunc('day', ?)", between, [7, 8]),
+            ("k IN (SELECT j FROM (SELECT k AS j, t AS u FROM {0}) WHERE u < ?)", between, [7]),
+            ("k < ?", "7.4", [7]), ("k > ?", "7.6", [8]), ("abs(k) >= ?", "7.4", [8])], 1):
+        sql(table, f"UPDATE {{0}} SET n = {number} WHERE {condition}", params=[value])
+        assert sorted(row["k"] for row in table.to_rows() if row["n"] == number) == keys, condition
+        if value is between:
+            query = sql(table, f"SELECT 1; SELECT k FROM {{0}} WHERE {condition} ORDER BY k", params=[value])
+            assert [key for key, in query.fetchall()] == keys, condition
 
 
 # -- stored cells that a write would refuse ----------------------------------------------------------------------------
@@ -296,7 +369,7 @@ def test_sql_changes_no_row_for_a_value_that_duckdb_would_round(new_table):
     later = pandas.Timestamp(row[-1]) + pandas.Timedelta(1)
     for condition, *params in [("k = ?", "7.6"), ("'76e-1' = X.K",), ("k IN (1, ' 7.6')",), ("t = ?", later),
                                ("k IN ('7.6', NULL)",), ("k IN (?, ?)", None, "7.6"),
-                               ("s = '' OR k BETWEEN '8.4' AND 9",), ("price = '7.55'",), ("t IN ?", [later])]:
+                               ("price = '7.55'",), ("t IN ?", [later])]:
         for statement in ("DELETE FROM {} x", "UPDATE {} x SET s = ''"):
             with pytest.raises(InvalidArgument, match="lose digits"):
                 sql(table, f"{statement} WHERE {condition}", params=params)
@@ -352,9 +425,10 @@ def test_sql_refuses_rounded_text_beside_an_integer_expression(new_table):
     pytest.importorskip("duckdb")
     table = new_table({"k": "int8 key", "n": "int8"})
     table.insert((8, 9))
-    for condition in ("IN ('7.6', NULL::INT)", "BETWEEN '8.4' AND n", "BETWEEN '8.4' AND -1 + 2 * 5"):
-        with pytest.raises(InvalidArgument, match="rounds it to 8"):
-            sql(table, f"DELETE FROM {{}} WHERE k {condition}")
+    with pytest.raises(InvalidArgument, match="rounds it to 8"):
+        sql(table, "DELETE FROM {} WHERE k IN ('7.6', NULL::INT)")
+    for upper in ("9", "n", "-1 + 2 * 5", "(SELECT 9)"):
+        sql(table, f"DELETE FROM {{}} WHERE k BETWEEN '8.4' AND {upper}")
     for wider in ("n / 2", "n * 1.5", "n::DOUBLE"):
         sql(table, f"DELETE FROM {{}} WHERE k IN ('7.6', {wider})")
     assert table.count() == 1
@@ -365,7 +439,7 @@ def test_sql_refuses_rounded_text_beside_functions_and_subqueries(new_table):
     table = new_table({"k": "int8 key", "n": "int8"})
     table.insert((8, 9))
     for condition, *params in [
-            ("abs(k) = '7.6'",), ("k IN (?, abs(n)) AND n = ?", "7.6", 9), ("k BETWEEN '8.4' AND (SELECT 9)",),
+            ("abs(k) = '7.6'",), ("k IN (?, abs(n)) AND n = ?", "7.6", 9),
             ("k = coalesce(?, k)", "7.6"), ("'7.6' IN (k, n)",), ("'7.6' IN (SELECT k FROM {0})",),
             ("k * 1.0 = '7.96'",), ("EXISTS (FROM (SELECT k AS j FROM {0}) WHERE j = '7.6')",)]:
         with pytest.raises(InvalidArgument, match="rounds it to 8"):

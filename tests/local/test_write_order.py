@@ -346,6 +346,25 @@ def test_a_blocking_client_sends_nothing_after_an_interrupted_write(write, monke
 
 
 @in_loop
+async def test_all_writes_pass_an_endless_stream(opened):
+    def parts():
+        while not may_end.wait(0.001):
+            yield part
+
+    may_end, part = threading.Event(), pyarrow.record_batch({"id": range(2, 18), "data": [bytes(60_000)] * 16})
+    async with opened() as table:
+        writing = asyncio.create_task(table.upsert_arrow(pyarrow.RecordBatchReader.from_batches(part.schema, parts())))
+        try:
+            for n, write in enumerate(WRITES.values(), 1):
+                await asyncio.wait_for(write(table, n), WAIT_S / 2)
+                assert await stored(table) == n and not writing.done()
+        finally:
+            may_end.set()
+        await writing
+        assert await table.count() == 17
+
+
+@in_loop
 async def test_closing_completes_a_stream_that_later_writes_have_passed(opened, monkeypatch):
     monkeypatch.setattr(write_queue, "SOURCE_PATIENCE_S", 0.01)
     may_end = threading.Event()

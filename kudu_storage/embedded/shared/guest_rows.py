@@ -32,6 +32,8 @@ class TabletDescription(NamedTuple):
 class GuestRows:
     """It is thread-safe. Its description is replaced when the owner sends a newer one, or a caller asks for it."""
 
+    applied_timestamp = None        # Only the owner knows it.
+
     def __init__(self, link: OwnerLink[TabletService], description: TabletDescription, cell_bytes_max: int) -> None:
         self.link = link
         self.tablet_id = description.tablet_id

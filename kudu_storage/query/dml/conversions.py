@@ -5,11 +5,10 @@ the same however it is written. SQL has three rules of its own:
 
 C1  A number is rounded to fit a FLOAT or DOUBLE column, because `3.14159265` is a DECIMAL to DuckDB.
 C2  A DOUBLE with more digits than that type keeps fits no exact column: DuckDB may have rounded a literal to make it.
-C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE clause.
+C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
 """
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -41,7 +40,6 @@ _FURTHER_TIMES: Final = r"^\s*(\d{3}[^.]*(\.\d{0,6}0*(\D.*)?)?|(?i:epoch)\s*)$"
 _FURTHER_INTEGERS: Final = r"^\s*0[xXbB]"
 _FURTHER_REALS: Final = r"^\s*[-+]?((?i:inf|infinity|nan)|[\d_.]{1,38})\s*$"
 _ZONE: Final = "SELECT current_setting('TimeZone')"
-_reported_zones: set[str] = set()
 
 
 class Converter:
@@ -195,21 +193,7 @@ class Converter:
     def _from_local(self, values: Any) -> Any:
         """Return the instants of times without a zone (C3)."""
         instants = values if self._zone in UTC_NAMES else self._evaluated("#1::TIMESTAMPTZ", values)
-        if instants is not values and values.null_count < len(values):
-            self._report_inherited_zone()
         return instants.cast(self._arrow.timestamp("us", "UTC"))
-
-    def _report_inherited_zone(self) -> None:
-        """Say once in a process that C3 differs from all other writes, unless the connection has chosen its zone."""
-        if self._zone in _reported_zones:
-            return
-        with self._new_cursor() as cursor:
-            if cursor.execute(_ZONE).fetchall() != [(self._zone,)]:
-                return
-        _reported_zones.add(self._zone)
-        logging.getLogger(__name__).warning(
-            "SQL takes a time without a zone in the connection's TimeZone %s, but rows, frames and predicates take it "
-            "in UTC; try: a time with its offset, or SET TimeZone = 'UTC'", self._zone)
 
     # -- arrays --------------------------------------------------------------------------------------------------------
     def _array(self, kind: Any, cells: bytes, like: Any) -> Any:

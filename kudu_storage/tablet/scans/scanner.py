@@ -28,7 +28,7 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.keys import encoded_key_of
-from kudu_storage.schema.partial_row import PartialRow, Record
+from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
 from kudu_storage.table.conditions import column_position
 from kudu_storage.table.methods import ScanReads
@@ -129,7 +129,7 @@ class ScanBuilder:
 
     def new_bound(self) -> PartialRow:
         """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
-        return PartialRow(self._opener.schema)
+        return BoundRow(self._opener.schema)
 
     def add_lower_bound(self, bound: PartialRow | Record) -> Self:
         """Return only rows whose primary key is greater than or equal to `bound`, which sets all key columns."""
@@ -144,7 +144,7 @@ class ScanBuilder:
 
     def _bound_key(self, bound: PartialRow | Record) -> bytes:
         self._require_not_open()
-        return encoded_key_of(bound if isinstance(bound, PartialRow) else PartialRow(self._opener.schema, bound))
+        return encoded_key_of(bound if isinstance(bound, PartialRow) else BoundRow(self._opener.schema, bound))
 
     def set_timeout_ms(self, ms: float) -> Self:
         """Limit how long a snapshot scan waits for operations in flight, in milliseconds."""

@@ -5,6 +5,7 @@ E2  A manual session never sends by itself. It is not flushed if an exception le
 """
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
@@ -33,6 +34,8 @@ class OpenSession(Protocol):
     def has_news(self) -> bool: ...
 
     def flush(self) -> None: ...
+
+    def keep_newer_rows(self, *, is_abandoned: bool) -> None: ...
 
     def end(self) -> int: ...
 
@@ -85,9 +88,11 @@ class ClosingSessions:
 
     def flush(self) -> None:
         """Flush each session, with its own timeout."""
-        for session in self._sessions:
-            if self._left_by is not None and session.flush_mode == "manual":
-                continue
+        flushed = [session for session in self._sessions if self._left_by is None or session.flush_mode != "manual"]
+        for session in flushed:     # first, because the rows of one would be newer ones to the next
+            with suppress(KuduStorageError):        # Its flush raises that too.
+                session.keep_newer_rows(is_abandoned=True)
+        for session in flushed:
             try:
                 if session.has_news:
                     session.flush()
@@ -122,6 +127,7 @@ def _flush_at_exit() -> None:
     for session in _sessions_of_this_process():
         if session.flush_mode != "manual" and session.has_news:
             try:
+                session.keep_newer_rows(is_abandoned=False)
                 session.flush()
             except RowErrors as error:
                 log_rejected(error, _PROGRAM_ENDED)

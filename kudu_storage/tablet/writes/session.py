@@ -14,14 +14,18 @@ N4  The lock is never held during a wait. Meanwhile another thread, or a signal 
     complete the next batches, so the front of the queue is read again after each wait.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
     batch is then unsent again, as one that waits for a transaction is in the owner.
+N6  Closing writes no operation over a row that has changed since the session was last used, if the session has failed
+    or is a manual one that its tablet closes (table/newer_rows.py). flush() writes all operations.
 
 Threads may share a session.
 """
 from __future__ import annotations
 
 import contextlib
+import sys
+import weakref
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -31,6 +35,7 @@ from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.threads import Timer
+from kudu_storage.common import hybrid_time
 from kudu_storage.common.arguments import bounded, milliseconds, seconds
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
@@ -54,6 +59,7 @@ from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
 from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
 from kudu_storage.tablet.writes.open_sessions import log_dropped, log_rejected, log_unwritten, note_closed, note_open
+from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -88,12 +94,16 @@ class Session(NewOperations[WriteOperation]):
 
     Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
     exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
-    are discarded, and a warning gives their number.
+    are discarded, and a warning gives their number. If the session has failed, or was left for the tablet to close, it
+    drops its operations on rows that were changed meanwhile, with a warning.
     """
 
-    def __init__(self, leader: AnyLeader, *, flush_mode: str = "manual", timeout: float | None = None,
-                 buffer_size: int | str = 64 * MIB, error_limit: int = 1000, flush_interval: float = 1.0) -> None:
-        self._leader = leader
+    def __init__(self, leader: AnyLeader, reads: TabletReads, *, flush_mode: str = "manual",
+                 timeout: float | None = None, buffer_size: int | str = 64 * MIB, error_limit: int = 1000,
+                 flush_interval: float = 1.0) -> None:
+        self._leader, self._reads = leader, weakref.ref(reads)
+        self._used_at = 0                               # the hybrid time of its last operation or completed batch
+        self._has_failed = False                        # whether it has since rejected one, or failed to write
         self._lock = StepLock("a session method")
         self._timeout = timeout
         self._buffer_bytes = parse_bytes(buffer_size)
@@ -158,6 +168,7 @@ class Session(NewOperations[WriteOperation]):
             RowErrors: In sync mode, the row was rejected.
         """
         self._require_open()
+        self._has_failed = True         # until the operation is taken
         gathered = self._gathered
         if self._mode == "manual" and self._held_bytes + gathered.size_bytes >= self._buffer_bytes:
             raise SessionFull(f"the session's buffer would hold {self._held_bytes + gathered.size_bytes} bytes of "
@@ -166,6 +177,8 @@ class Session(NewOperations[WriteOperation]):
         schema = schema_of(operation)
         while not gathered.add(schema, operation.kind, operation.values, operation._condition):
             self._begin(schema)
+        self._note_use()
+        self._has_failed = False
         if self._mode == "sync":
             self.flush()
         elif gathered.size_bytes >= BATCH_BYTES:
@@ -205,7 +218,7 @@ class Session(NewOperations[WriteOperation]):
             self._raise_failure()
             self._seal()
         while True:
-            with contextlib.suppress(RequestWithdrawn):     # N5
+            with contextlib.suppress(RequestWithdrawn), self._noting_failure():     # N5
                 await self._write_sealed_async()
                 break
         with uninterrupted:
@@ -269,12 +282,31 @@ class Session(NewOperations[WriteOperation]):
         if self._closed:
             return
         try:
+            self.keep_newer_rows(is_abandoned=sys.exception() is not None)
             if self.has_news:
                 self.flush()
         finally:
             with uninterrupted:
                 if not self.pending_count:
                     self.end()
+
+    def keep_newer_rows(self, *, is_abandoned: bool) -> None:
+        """Drop the operations that closing must not write (N6). For internal use."""
+        is_doubtful = self._has_failed or (is_abandoned and self._mode == "manual")
+        if not (is_doubtful and self.has_pending_operations()) or (reads := self._reads()) is None:
+            return
+        with uninterrupted, self._lock:
+            self._seal()
+            if not all(sent.is_lost for sent in self._sent):        # Its own writes would pass for newer ones.
+                return
+            self._take_back_lost()
+            unsent, used_at = list(self._sealed), self._used_at
+        kept = without_newer_rows(unsent, used_at, self._leader.rows, reads, self._timeout)
+        with uninterrupted, self._lock:
+            if list(self._sealed) == unsent:        # Otherwise another thread is using the session.
+                self._held_bytes += sum(one.size_bytes for one, _ in kept) - sum(one.size_bytes for one, _ in unsent)
+                self._sealed.clear()
+                self._sealed.extend(kept)
 
     def leave(self, *, flush: bool, why: str) -> int:
         """Close without raising the write-ahead log's errors. Unwritten operations are reported through `logging`.
@@ -285,6 +317,7 @@ class Session(NewOperations[WriteOperation]):
         """
         if flush and not self._closed and self.has_news:
             try:
+                self.keep_newer_rows(is_abandoned=False)
                 self.flush()
             except RowErrors as error:
                 log_rejected(error, why)
@@ -357,11 +390,23 @@ class Session(NewOperations[WriteOperation]):
             with self._lock:
                 self._seal()
             if self._mode == "background":
-                self._send(None)
+                with self._noting_failure():
+                    self._send(None)
+
+    def _note_use(self) -> None:
+        self._used_at = max(hybrid_time.now(), (self._leader.rows.applied_timestamp or 0) + 1)
+
+    @contextlib.contextmanager
+    def _noting_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._has_failed = True
+            raise
 
     def _write_sealed(self, timeout: float | None) -> None:
         while True:
-            with contextlib.suppress(RequestWithdrawn):     # N5
+            with contextlib.suppress(RequestWithdrawn), self._noting_failure():     # N5
                 self._send(timeout)
                 return self._complete_all(timeout)
 
@@ -453,6 +498,7 @@ class Session(NewOperations[WriteOperation]):
                     self._take_back_lost()
                 raise
             self._sent.popleft()
+            self._note_use()
             self._held_bytes -= sent.batch.size_bytes
             if operation.failed_count:
                 failures = operation.failures[:self._error_limit]

@@ -165,7 +165,7 @@ def test_dates_and_iso_strings_work_as_values_and_in_predicates(tablet: Tablet, 
 def test_text_that_is_not_exactly_a_time_is_refused(tablet: Tablet, name: str, given: str, words: str) -> None:
     for column in (tablet[name], TABLE[name]):
         with pytest.raises(InvalidArgument, match=words):
-            column >= given     # noqa: B015
+            column == given     # noqa: B015
 
 
 def test_a_number_outside_of_the_range_of_dates_is_refused(tablet: Tablet) -> None:

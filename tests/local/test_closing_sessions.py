@@ -1,0 +1,128 @@
+"""Closing writes no failed or abandoned session's operations over rows that were written after them."""
+from __future__ import annotations
+
+import contextlib
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from support.waiting import WAIT_S
+
+from kudu_servers.local import LocalCluster
+from kudu_servers.local.tables import create_table
+from kudu_storage import Tablet, schema_of
+from kudu_storage.errors import KuduStorageError, WaitTimeout
+
+pytestmark = pytest.mark.simulated_servers
+COLUMNS = {"id": "int64 key", "a": "string", "b": "string"}
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with LocalCluster(1) as started:
+        yield started
+
+
+@pytest.fixture(params=["tablet", "guest", pytest.param("cluster", marks=pytest.mark.slow)])
+def opened(request, tmp_path):
+    """A function that returns a block with the table. Its end closes the tablet or the client."""
+    options = {"create": schema_of(COLUMNS), "durability": "os", "shared": request.param == "guest"}
+    if request.param != "cluster":
+        with Tablet.open(tmp_path, **options) if options["shared"] else contextlib.nullcontext():
+            yield lambda: Tablet.open(tmp_path, **options)
+        return
+    cluster, name = request.getfixturevalue("cluster"), f"t{next(NUMBERS)}"
+
+    @contextlib.contextmanager
+    def open_table():
+        with cluster.connect() as client:
+            yield client.table(name)
+
+    with cluster.connect() as client:
+        create_table(client, name, COLUMNS, replicas=1)
+    yield open_table
+
+
+def fail(table, session):
+    with pytest.raises(KuduStorageError):
+        session.apply(table.new_upsert({"id": 9, "a": "x" * (65 << 20)}))
+
+
+def overtaken_session(table, then=lambda table, session: None):
+    table.insert_many([(key, "first", None) for key in range(1, 6)])
+    session = table.new_session()
+    for key in (1, 2, 3, 4, 6):
+        session.apply(table.new_upsert({"id": key, "a": "old"}))
+    session.apply(table.new_delete({"id": 5}))
+    session.apply(table.new_update({"id": 4, "b": "old"}, expect={"a": "old"}))
+    then(table, session)
+    table.upsert_many([{"id": 1, "a": "new"}, {"id": 2, "b": "new"}, {"id": 5, "b": "new"}, {"id": 6, "a": "new"}])
+    table.delete(3)
+    return session
+
+
+KEPT = [(1, "new", None), (2, "old", "new"), (4, "old", "old"), (5, "first", "new"), (6, "new", None)]
+REPLACED = [(1, "old", None), (2, "old", "new"), (3, "old", None), (4, "old", "old"), (6, "old", None)]
+
+
+def rows_of(table):
+    return sorted(map(tuple, table.to_rows()))
+
+
+def test_closing_a_failed_session_keeps_newer_rows(opened, caplog):
+    with opened() as table:
+        overtaken_session(table, fail).close()
+        assert rows_of(table) == KEPT
+    assert "operations on 4 rows" in caplog.text
+
+
+def test_closing_a_session_during_an_exception_keeps_newer_rows(opened):
+    with opened() as table:
+        with pytest.raises(ZeroDivisionError), contextlib.closing(overtaken_session(table)):
+            raise ZeroDivisionError
+        assert rows_of(table) == KEPT
+
+
+def test_closing_the_owner_of_an_abandoned_session_keeps_newer_rows(opened):
+    with opened() as table:
+        _session = overtaken_session(table)
+    with opened() as table:
+        assert rows_of(table) == KEPT
+
+
+def test_a_flush_of_a_failed_session_writes_all_operations(opened):
+    with opened() as table:
+        overtaken_session(table, fail).flush()
+        assert rows_of(table) == REPLACED
+
+
+def test_closing_a_session_that_has_not_failed_writes_all_operations(opened):
+    with opened() as table:
+        overtaken_session(table).close()
+        assert rows_of(table) == REPLACED
+
+
+def test_an_earlier_write_and_another_sessions_closing_are_not_newer(opened, caplog):
+    with opened() as table:
+        first, second = table.new_session(), table.new_session()
+        table.insert((1, "first", "first"))
+        first.apply(table.new_upsert({"id": 1, "a": "later"}))
+        second.apply(table.new_upsert({"id": 1, "a": "later", "b": "later"}))
+    with opened() as table:
+        assert rows_of(table) == [(1, "later", "later")] and "dropped" not in caplog.text
+
+
+@pytest.mark.parametrize("opened", ["tablet", "guest"], indirect=True)
+@pytest.mark.parametrize("mode", ["manual", "sync"])
+def test_a_write_that_has_timed_out_replaces_no_later_one_at_closing(opened, mode):
+    with opened() as table, ThreadPoolExecutor(1) as other:
+        session = table.new_session(mode, timeout=0.05)
+        with table.transaction() as transaction:
+            transaction.get(1)
+            writing = other.submit(lambda: (session.apply(table.new_upsert((1, "old"))), session.flush()))
+            assert isinstance(writing.exception(), WaitTimeout)
+        table.upsert((1, "new"))
+        session.set_timeout_ms(WAIT_S * 1000)
+        session.close()
+        assert table.get(1)["a"] == "new"
