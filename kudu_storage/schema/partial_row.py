@@ -55,12 +55,13 @@ class PartialRow:
 
     def _set_columns(self, record: Record, kind: RowOp | None) -> None:
         """`kind` is that of the operation which the row is for."""
-        if type(record) is not tuple and type(record) is not dict:
+        is_dict = type(record) is dict
+        if type(record) is not tuple and not is_dict:
             record = _by_name(record, self.schema, kind)
-        elif type(record) is dict and kind is not None:
-            warn_of_nan(record, self.schema)
         if isinstance(record, Mapping):
             for key, value in record.items():
+                if is_dict and type(value) is float and value != value:
+                    warn_of_nan(self.schema, key, value)
                 self[key] = value
         elif isinstance(record, Sequence) and not isinstance(record, str | bytes):
             for position, value in enumerate(record):

@@ -91,17 +91,13 @@ def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
     return {key: None if is_nan(value) and key not in keeps_nan else value for key, value in values.items()}
 
 
-def warn_of_nan(record: dict[Any, Any], schema: Schema) -> None:
-    """Warn of a NaN that may come from `frame.to_dict("records")`, where it is missing. `math.nan` is always meant."""
-    if "pandas" not in sys.modules:
+def warn_of_nan(schema: Schema, name: Any, nan: float) -> None:
+    """Warn of a dict's NaN that may come from `frame.to_dict("records")`, where it is missing. `math.nan` is meant."""
+    if nan is math.nan or "pandas" not in sys.modules or (position := schema.find(name)) is None:
         return
-    for name, value in record.items():
-        if isinstance(value, float) and value != value and value is not math.nan:
-            position = schema.find(name)
-            if position is not None and (column := schema.columns[position]).nullable \
-                    and column.type.name in ("FLOAT", "DOUBLE"):
-                warn_caller(f"column {name!r} ({column.type.name}): a dict's NaN is stored as NaN, but that of a "
-                            "pandas frame as NULL; try: upsert_arrow(frame) or None for NULL, or math.nan for NaN")
+    if (column := schema.columns[position]).nullable and column.type.name in ("FLOAT", "DOUBLE"):
+        warn_caller(f"column {name!r} ({column.type.name}): a dict's NaN is stored as NaN, but that of a pandas frame "
+                    "as NULL; try: upsert_arrow(frame) or None for NULL, or math.nan for NaN")
 
 
 def _of_numpy(value: Any, name: str) -> Any:

@@ -1,7 +1,7 @@
 """Keeps the closing of a session from writing its old operations over rows that were written after them.
 
 A session that has failed, or that its program has abandoned, may hold operations for hours. The table's history shows
-which of their rows have changed meanwhile, whoever has changed them. Without that history, all operations are written.
+which of their rows have changed meanwhile, also in other processes. Without that history, all operations are written.
 """
 from __future__ import annotations
 

@@ -42,9 +42,10 @@ class WriteOperation:
             self.values: list[Any] = list(record)
             return
         if type(record) is dict:
-            warn_of_nan(record, schema)
             values = self.values = [UNSET] * len(schema.columns)
             for name, value in record.items():
+                if type(value) is float and value != value:
+                    warn_of_nan(schema, name, value)
                 position = schema.find(name)
                 values[self._position(name) if position is None else position] = value
             return

@@ -210,9 +210,11 @@ def test_a_condition_never_becomes_another_one(client: kudu.Client) -> None:
     table = client.table("conditions")
     insert(client, table, (1, 1.5, "ab", datetime.date(2026, 1, 1), True))
     for column, value in (("id", 1.5), ("short", "abc"), ("day", datetime.datetime(2026, 1, 1, 12)), ("flag", "false")):
-        for compare in ("__eq__", "__lt__", "__ge__"):
-            with pytest.raises(InvalidArgument, match=f"column '{column}'.*cannot hold"):
-                getattr(table[column], compare)(value)
+        with pytest.raises(InvalidArgument, match=f"column '{column}'.*cannot hold"):
+            table[column] == value      # noqa: B015
+        if column != "flag":
+            assert (table.scan(table[column] < value).count(), table.scan(table[column] >= value).count()) == (1, 0)
+    assert [table.scanner().add_lower_bound([bound]).count() for bound in (0.5, 1.5)] == [1, 0]
     for predicate in (table["real"] == math.nan, table["real"] >= math.nan, table["real"].in_list([math.nan, 2.0])):
         assert table.scanner().add_predicate(predicate).read_all_tuples() == []
     for predicate in (table["id"] == 1.0, table["short"] >= b"ab", table["day"] == datetime.datetime(2026, 1, 1),

@@ -19,7 +19,17 @@ pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
 PREVIOUS_RELEASE = "d5385fcd"       # 0.6.0
 # Test id -> reason. The test must expect a wrong result that has been corrected, or a refusal of what works now.
-NO_LONGER_APPLY: dict[str, str] = {}
+NO_LONGER_APPLY: dict[str, str] = {
+    "tests/local/test_cell_rules.py::test_sql_says_when_it_takes_a_naive_time_in_a_zone":
+        "SQL inherits no zone from the machine, so there is none to warn of",
+    "tests/local/test_cell_rules.py::test_the_bound_of_a_partition_is_never_truncated":
+        "such a bound works again, as in 0.5.0",
+    **dict.fromkeys([
+        "tests/interop/test_client.py::test_a_condition_never_becomes_another_one",
+        "tests/local/test_cell_rules.py::test_sql_changes_no_row_for_a_value_that_duckdb_would_round",
+        "tests/local/test_cell_rules.py::test_sql_refuses_rounded_text_beside_",
+        "tests/unit/embedded/test_ordinary_values.py::test_text_that_is_not_exactly_a_time_is_refused"],
+        "a bound between two values of its column works now")}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
 ADAPTED = [
     # This one finds the extension modules by the sources beside it, which are deleted here. It gets those of the build.

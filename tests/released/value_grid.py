@@ -2,8 +2,8 @@
 
     python value_grid.py DIRECTORY
 
-An outcome is named "TABLE | OPERATION | TYPE | VALUE". It is the text of a result, or null for a refusal. The script uses
-only what release 0.5.0 has.
+An outcome is named "TABLE | OPERATION | TYPE | VALUE". It is the text of a result, or null for a refusal. The script
+uses only what release 0.5.0 has.
 """
 from __future__ import annotations
 

@@ -22,6 +22,7 @@ from support.replicas.replica_group import TIMING, Group
 from support.waiting import in_loop
 
 from kudu_storage import Log, Tablet, schema_of
+from kudu_storage.schema.partial_row import PartialRow
 
 pytestmark = pytest.mark.simulated
 PAYLOAD = bytes(256)
@@ -154,7 +155,7 @@ def test_a_row_of_all_types(tmp_path):
 
 
 def test_the_cells_of_a_clients_row():
-    row = ALL_TYPES.new_row()
+    row = PartialRow(ALL_TYPES)
     with as_recorded("cells of a client's row"):
         for position, value in enumerate(CELLS.values()):
             row.set_loc(position, value)
