@@ -102,7 +102,8 @@ class BaseClient:
         if version_column is not None:
             version_column_in(schema, version_column)
         schema = for_a_cluster(schema)
-        await self.cluster.catalog.create(name, schema, partitioning.partitions(schema), self._deadline(),
+        partitions = partitioning.partitions(schema, self.settings.strict_values)
+        await self.cluster.catalog.create(name, schema, partitions, self._deadline(),
                                           num_replicas=n_replicas, owner=owner, comment=comment, extra_configs=configs)
 
     async def _open_or_create(self, name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None,

@@ -12,7 +12,7 @@ from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Receipt
-from kudu_storage.schema.plain_values import pandas_row
+from kudu_storage.schema.plain_values import pandas_row, warn_of_nan
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import prepared, row_by_name
 from kudu_storage.schema.row_codec import RowOp
@@ -46,6 +46,8 @@ class WriteOperation:
         if type(record) is dict:
             values = self.values = [UNSET] * len(schema.columns)
             for name, value in record.items():
+                if type(value) is float and value != value:
+                    warn_of_nan(schema, name, value)
                 position = schema.find(name)
                 values[self._position(name) if position is None else position] = value
             return
