@@ -5,9 +5,10 @@ Each function is also a command of `kudu-storage archive`. docs/formats/reposito
 from kudu_storage.archive.backing_up import BackupReport, backup
 from kudu_storage.archive.checking import CheckReport, check
 from kudu_storage.archive.choosing import choose
+from kudu_storage.archive.deleting import delete
 from kudu_storage.archive.expiry import ExpiryReport, expire
 from kudu_storage.archive.listing import BackupInfo, BranchInfo, LogInfo, Span, list_backups
 from kudu_storage.archive.restoring import RestoreReport, restore
 
 __all__ = ["BackupInfo", "BackupReport", "BranchInfo", "CheckReport", "ExpiryReport", "LogInfo", "RestoreReport",
-           "Span", "backup", "check", "choose", "expire", "list_backups", "restore"]
+           "Span", "backup", "check", "choose", "delete", "expire", "list_backups", "restore"]

@@ -10,21 +10,25 @@ from pathlib import Path
 from kudu_storage.archive import access
 from kudu_storage.archive.access import AnyPath, Key
 from kudu_storage.archive.catalog import open_catalog
+from kudu_storage.archive.deleting import withdraw_automatic
 from kudu_storage.archive.listing import BackupInfo, backup_info
+from kudu_storage.archive.sources import logs_of, permissions_for_home
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import RECORDS, Repository, entries, is_there, read
 from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, next_id, read_records
+from kudu_storage.archive.succeeding import settle
 from kudu_storage.common import arguments
 from kudu_storage.common.backup_results import BackupProgress, Progress
 from kudu_storage.embedded.backup.directory import back_up
-from kudu_storage.errors import DiskError, InvalidArgument, NotFound, WaitTimeout
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, WaitTimeout
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
-from kudu_storage.fs.files.layout import WALS, TabletFiles, segment_sequence
+from kudu_storage.fs.files.key_providers import KeyProvider
+from kudu_storage.fs.files.layout import WALS, segment_sequence
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.fs.files.server_keys import DirectoryKey, find_key
-from kudu_storage.fs.object_stores.paths import without_secrets
+from kudu_storage.fs.object_stores.paths import Location, without_secrets
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.output_directory import SourcePermissions
@@ -32,6 +36,8 @@ from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.backup.manifest import read_manifest
 from kudu_storage.wal.lineage import RESTORED, read_truncations
+from kudu_storage.wal.log_inspection import first_entries
+from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.way_out import reset_advice
 
 
@@ -76,7 +82,14 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
     name = roots.wal_root.name if name is None else arguments.text(name, "name")
     if not name:
         raise InvalidArgument("the name of the backup is empty")
-    with access.opened(location, key) as repository, scratch_directory(scratch_dir) as scratch:
+    with access.opened(location, key) as repository:
+        return store_backup(repository, roots, name, access.provider_for(key), scratch_dir, progress)
+
+
+def store_backup(repository: Repository, roots: ServerRoots, name: str, provider: KeyProvider | None,
+                 scratch_dir: AnyPath | None, progress: Progress | None, *, is_automatic: bool = False) -> BackupReport:
+    """Raises as backup(), but also OSError."""
+    with scratch_directory(scratch_dir) as scratch:
         archived = _archived_logs(repository, roots)
         warnings = list(dict.fromkeys(_check_location(repository, roots)))
         home, started, copy = repository.home_of(name), access.now(), scratch / "backup"
@@ -85,37 +98,37 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
         with contextlib.ExitStack() as stack:
             if earlier:     # The claim also keeps the segments that will continue this backup.
                 claim = stack.enter_context(claimed(repository, home, backup_id, newest, is_required=True))
-            back_up(roots, copy, None, access.provider_for(key), progress)
+            back_up(roots, copy, None, provider, progress)
             record, server_key = _describe(roots, copy, backup_id, name, started, archived)
             _require_name(record, earlier, repository)
             _require_newer(record, newest)
-            repository.create_home(home, SourcePermissions.of(
-                _logs_of(roots), home if isinstance(home, Path) else os.sep).for_any_files)
+            repository.create_home(home, permissions_for_home(roots, home))
             if not earlier:
                 claim = stack.enter_context(claimed(repository, home, backup_id, [], is_required=True))
             # Look again after claiming, since the backup may have expired before the claim (claims.C1).
             base = next((one.packs for one in newest if (one.directory_id, one.key) == (record.directory_id, record.key)
                          and is_there(home / RECORDS / one.id)), [])
-            record = replace(record, packs=Packs(repository, home, server_key).store(
+            record = replace(record, is_automatic=is_automatic, packs=Packs(repository, home, server_key).store(
                 copy, backup_id, base, lambda *counts: progress and progress(BackupProgress("copying", *counts))))
-            path, data = home / RECORDS / backup_id, encode_checked(record.to_json())
-            if is_there(claim):
-                repository.write(path, data)
-            if not is_there(claim):     # Without its claim, the packs of this backup may have been deleted (claims.C3).
-                repository.delete(path)
-                raise WaitTimeout("`archive expire` has taken this backup for abandoned, because it ran for a day",
-                                  path=str(home), advice="check the clocks, and back up again")
-            if read(path) != data:
-                raise DiskError("the repository does not return what was written", path=str(path))
+            _write_record(repository, home, record, claim)
+        if not is_automatic:
+            withdraw_automatic(repository, record.directory_id, home)
         if any(one.directory_id != record.directory_id for one in newest):
             with open_catalog(repository, scratch) as catalog:
-                if len((service := catalog.find(name)).current) > 1:
-                    warnings.append(str(service.fork_error(service.current)))
+                warnings += map(str, settle(repository, catalog.find(name), record.directory_id))
         return BackupReport(name, backup_info(record), tuple(warnings))
 
 
-def _logs_of(roots: ServerRoots) -> list[TabletFiles]:
-    return list(roots.tablets()) if is_dir(roots.wal_root / WALS) else [TabletFiles("", roots.wal_root)]
+def _write_record(repository: Repository, home: Location, record: Record, claim: Location) -> None:
+    path, data = home / RECORDS / record.id, encode_checked(record.to_json())
+    if is_there(claim):
+        repository.write(path, data)
+    if not is_there(claim):     # Without its claim, the packs of this backup may have been deleted (claims.C3).
+        repository.delete(path)
+        raise WaitTimeout("`archive expire` has taken this backup for abandoned, because it ran for a day",
+                          path=str(home), advice="check the clocks, and back up again")
+    if read(path) != data:
+        raise DiskError("the repository does not return what was written", path=str(path))
 
 
 def _archived_logs(repository: Repository, roots: ServerRoots) -> set[str]:
@@ -134,7 +147,7 @@ def _archived_logs(repository: Repository, roots: ServerRoots) -> set[str]:
 def _check_location(repository: Repository, roots: ServerRoots) -> Iterator[str]:
     """Yield a warning for each log that archives elsewhere. Raises NotFound if the archive's disk is not mounted."""
     root = repository.root
-    for files in _logs_of(roots):
+    for files in logs_of(roots):
         if (remembered := read_record(files.wal_dir)) is None:
             continue
         place, own = (os.path.realpath(remembered.location), os.path.realpath(root)) if isinstance(root, Path) \
@@ -157,15 +170,25 @@ def _describe(roots: ServerRoots, copy: Path, backup_id: str, name: str, started
     log, end = next(iter(manifest.logs.items()))
     key = find_key(copy / log)
     tables = {files.tablet_id: read_superblock(files.superblock_path).table_name
-              for files in _logs_of(server_roots(copy)) if key is None and files.superblock_path is not None}
+              for files in logs_of(server_roots(copy)) if key is None and files.superblock_path is not None}
     restored = decode_checked(read(roots.wal_root / RESTORED) or b"", lambda stored: Restored(*stored))
     record = Record(backup_id, name, started, end.directory_id, os.uname().nodename, os.path.realpath(roots.wal_root),
-                    restored, manifest, tables, [], [], SourcePermissions.of(_logs_of(roots), os.sep),
-                    key and key.wrapped, [])
-    archiving = {files.tablet_id or manifest.source_id for files in _logs_of(roots)
-                 if (remembered := read_record(files.wal_dir)) and remembered.sequence}
-    return replace(record, archived_logs=sorted(archived & archiving),
+                    restored, manifest, tables, [], [], SourcePermissions.of(logs_of(roots), os.sep),
+                    key and key.wrapped, [], {}, False)
+    archiving = {files.tablet_id or manifest.source_id: _first_write_after(files.wal_dir, remembered.sequence)
+                 for files in logs_of(roots) if (remembered := read_record(files.wal_dir)) and remembered.sequence}
+    return replace(record, archived_logs=sorted(archived & archiving.keys()),
+                   unarchived={tablet_id: timestamp for tablet_id, timestamp in archiving.items() if timestamp},
                    other_logs=sorted(archived - record.ends.keys())), key
+
+
+def _first_write_after(log: Path, sequence: int) -> int:
+    """Return the hybrid time of a log's first operation after a segment, or 0 if it has none."""
+    for file in list_segments(log):
+        with contextlib.suppress(NotFound, CorruptionError):        # It is being removed, or being begun.
+            if (file.sequence or 0) > sequence and (timestamp := first_entries(file.path).min_timestamp):
+                return int(timestamp)
+    return 0
 
 
 def _require_newer(record: Record, newest: Sequence[Record]) -> None:
@@ -188,7 +211,8 @@ def _require_name(record: Record, earlier: Sequence[Record], repository: Reposit
         raise InvalidArgument(f"the directory no longer holds the data that is backed up as {record.name!r}",
                               path=record.path, advice="restore that, or back up the new data with another --name")
     ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
-    if earlier and not any(one.directory_id == record.directory_id or one.path == record.path
-                           or one.manifest.source_id in ids for one in earlier):
+    if earlier and not (record.restored and record.restored.name == record.name) and not any(
+            one.directory_id == record.directory_id or one.path == record.path or one.manifest.source_id in ids
+            for one in earlier):
         raise InvalidArgument(f"the name {record.name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
                               path=str(repository.root), advice="another name, with --name or the argument name")

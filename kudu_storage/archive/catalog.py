@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kudu_storage.archive.access import AnyPath
-from kudu_storage.archive.sources import Service, SourceDir
+from kudu_storage.archive.services import Service
+from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import RETIRED, Repository, entries, read
-from kudu_storage.archive.stored.records import Record, read_choices, read_records
+from kudu_storage.archive.stored.records import Record, read_records, read_successions
 from kudu_storage.common import arguments
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
 from kudu_storage.fs.files.layout import BACKUPS, WALS
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.wal.archive.history import Branch, History
 from kudu_storage.wal.archive.history.continuation import Archive
@@ -20,7 +22,7 @@ from kudu_storage.wal.archive.log_origin import ORIGIN, Origin, parse_origin
 
 
 class Catalog:
-    """A repository at about one moment. Raises NotFound if it is empty, NewerVersion, or OSError.
+    """A repository at about one moment. Raises NewerVersion or OSError.
 
     Attributes:
         histories: All branches of each archived log, by tablet id.
@@ -40,8 +42,6 @@ class Catalog:
         for service in self.services:
             self._add_logs(service)
         self.services += list(self._only_archived())
-        if not self.services and not self.unreadable:
-            raise repository.empty_error()
 
     def _backed_up(self) -> Iterator[Service]:
         for home in self.repository.homes():
@@ -50,12 +50,13 @@ class Catalog:
             except PermissionError:
                 self.unreadable.append(f"{BACKUPS}/{home.name}")
                 continue
-            sources = {one.directory_id: SourceDir(one.directory_id, one.host, one.path) for one in records}
+            sources = {one.directory_id: SourceDir(one.directory_id, one.host, one.path, *_restore_of(one))
+                       for one in records}
             for record in records:
                 sources[record.directory_id].records.append(record)
             if records or corrupt:
                 yield Service(records[0].name if records else home.name, home, list(sources.values()),
-                              read_choices(home), corrupt)
+                              read_successions(home), corrupt)
 
     def _read_histories(self, archive: Archive) -> None:
         uuids: dict[str, str | None] = dict.fromkeys(archive.tablet_ids())
@@ -77,7 +78,7 @@ class Catalog:
         ids = {tablet_id for source in service.sources for tablet_id in source.tablet_ids}
         own_ids = {source.directory_id for source in service.sources}
         paths = {source.path for source in service.sources}
-        chosen = {choice.directory_id for choice in service.choices}
+        chosen = {name for one in service.recorded.values() for name in (one.directory_id, one.previous)}
         earlier = {tablet_id for record in service.records[:1] for tablet_id in record.other_logs}
         for tablet_id, history in self.histories.items():
             for branch in history.branches:
@@ -126,11 +127,11 @@ class Catalog:
                 if name == tablet_id or name in self.table_names(source, tablet_id)}
 
     def find(self, name: str) -> Service:
-        """Return the service that has this name, or else such a table. Raises NotFound or InvalidArgument."""
+        """Return the service with this name, or else such a table or directory. Raises NotFound or InvalidArgument."""
         home = self.repository.home_of(arguments.text(name, "the name"))
         found = [service for service in self.services if service.home == home or service.name == name] or [
             service for service in self.services if any(self.tablets_named(one, name) for one in service.sources)]
-        found = [service for service in found if service.records] or found
+        found = [service for service in found if service.records] or found or self.of_directory(name)
         names = ", ".join(repr(service.name) for service in found or self.services)
         if len(found) > 1:
             raise InvalidArgument(f"several directories have a table {name!r}", path=str(self.repository.root),
@@ -143,8 +144,24 @@ class Catalog:
             raise CorruptionError(f"the records of all backups of {name!r} are corrupt", path=str(found[0].home))
         return found[0]
 
+    def of_directory(self, name: str) -> list[Service]:
+        """Return the logs without a backup in the directories that have this name, as one service, if there are any."""
+        sources: dict[str, SourceDir] = {}
+        for source in (source for service in self.services if not service.records for source in service.sources):
+            for tablet_id, history in source.logs.items():
+                for branch in history.branches:
+                    if os.path.basename((found := self._source_of(branch)).path) == name != "":
+                        own = sources.setdefault(found.directory_id, found)
+                        own.logs[tablet_id] = own.part_of(history, tablet_id)
+        home = self.repository.home_of(name)
+        return [Service(name, home, list(sources.values()), read_successions(home))] if sources else []
+
     def select(self, name: str | None) -> list[Service]:
         return self.services if name is None else [self.find(name)]
+
+
+def _restore_of(record: Record) -> tuple[str, int]:
+    return (record.restored.directory_id, record.restored.timestamp) if record.restored else ("", 0)
 
 
 def retirement_of(branch: Branch) -> str:
@@ -158,7 +175,15 @@ def later_logs(source: SourceDir, record: Record) -> list[str]:
 
 
 @contextlib.contextmanager
-def open_catalog(repository: Repository, scratch_dir: AnyPath | None = None) -> Iterator[Catalog]:
-    repository.require()
-    with scratch_directory(scratch_dir) as scratch, Archive(repository.address, scratch_parent=scratch) as archive:
-        yield Catalog(repository, archive, scratch)
+def open_catalog(repository: Repository, scratch_dir: AnyPath | None = None, *, may_be_empty: bool = False
+                 ) -> Iterator[Catalog]:
+    """Raises NotFound if the repository is missing or empty. An empty one in an object store has no directory."""
+    is_missing = not is_dir(repository.root)
+    if is_missing and (isinstance(repository.root, Path) or not may_be_empty):
+        raise repository.empty_error()
+    with scratch_directory(scratch_dir) as scratch, \
+            Archive(scratch if is_missing else repository.address, scratch_parent=scratch) as archive:
+        catalog = Catalog(repository, archive, scratch)
+        if not (catalog.services or catalog.unreadable or may_be_empty):
+            raise repository.empty_error()
+        yield catalog

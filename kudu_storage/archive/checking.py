@@ -17,9 +17,11 @@ from kudu_storage.archive.catalog import Catalog, later_logs, open_catalog
 from kudu_storage.archive.listing import corrupt_records, log_info, starts_of
 from kudu_storage.archive.restored_logs import RestoreOptions
 from kudu_storage.archive.restoring import restore_source, surviving_directory
-from kudu_storage.archive.sources import Service, SourceDir
+from kudu_storage.archive.services import Service
+from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import PackChecks
+from kudu_storage.archive.succeeding import stranded_writes
 from kudu_storage.common.hybrid_time import time_text, to_micros
 from kudu_storage.common.times import duration_text
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
@@ -29,12 +31,14 @@ from kudu_storage.wal.archive.history import Branch
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.stored_timeline import StoredTimeline
 from kudu_storage.wal.archive.verification import verify_segment
+from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.backup.manifest import LogEnd
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.manifest import read_log_manifest
 from kudu_storage.wal.reader import list_segments, open_segment
+from kudu_storage.wal.way_out import command
 
 _AHEAD_S_MAX: Final = 900       # by which the clock of a backup may have been ahead of this one
 
@@ -65,10 +69,11 @@ def check(location: AnyPath, name: str | None = None, *, max_age: Age | None = N
 
     Args:
         location: The repository.
-        name: The only name to check. Without it, a log that has no backup is a warning.
+        name: The only name to check. Without it, a log or a copy that was never backed up is only a warning.
         max_age: The age that the newest backup may have, such as "25h". A quiet log passes.
-        max_lag: The age of the oldest write that a restore may lack. On the service's host, its log shows which writes
-            those are. Elsewhere, a log that is quiet for longer fails too.
+        max_lag: The age of the oldest write that the archive may lack, or for a log without an archive, the backups.
+            On the service's host, its log shows which writes those are. Elsewhere, a log that is quiet for longer fails
+            too.
         latest: Check only the latest state, and not the earlier backups and segments.
         branch: The branch to check instead of the current one. It requires `name`.
         key, old_keys: As for `restore()`.
@@ -88,7 +93,8 @@ def check(location: AnyPath, name: str | None = None, *, max_age: Age | None = N
             raise NotFound("there are archived segments, but no backup that this user may read",
                            path=str(repository.root), advice="kudu-storage archive backup")
         checking = _Check(catalog, started, max_age_s, max_lag_s, latest, branch)
-        return [*map(checking.run, services),
+        unclaimed = [one for one in services if one.records and one.is_unclaimed and len(services) > 1]
+        return [*(checking.pass_over(one) if one in unclaimed else checking.run(one) for one in services),
                 *(CheckReport(one, None, None, (), ("it was not checked, because this user may not read it",))
                   for one in catalog.unreadable if name is None)]
 
@@ -101,6 +107,11 @@ class _Check:
     max_lag_s: float | None
     only_latest: bool
     branch: str | None
+
+    def pass_over(self, service: Service) -> CheckReport:
+        deleting = command("archive", "delete", self.catalog.repository.public, service.name)
+        return CheckReport(service.name, None, None, (), ("it has only the backup of its first opening, and was not "
+                                                          f"checked; if it was a drill, {deleting} removes it",))
 
     def run(self, service: Service) -> CheckReport:
         problems = [] if self.only_latest and service.records else list(corrupt_records(service))
@@ -126,7 +137,8 @@ class _Check:
             return CheckReport(service.name, None, None, tuple(dict.fromkeys(problems)), ())
         return CheckReport(service.name, sum(result.count for result in restored.results),
                            max(filter(None, (result.last_time for result in restored.results)), default=None),
-                           tuple(dict.fromkeys(problems)), restored.warnings)
+                           tuple(dict.fromkeys(problems)),
+                           (*restored.warnings, *stranded_writes(self.catalog, service, source)))
 
     def _age_s(self, timestamp: int) -> float:
         return to_micros(self.started - timestamp) / 1e6
@@ -152,13 +164,21 @@ class _Check:
                 yield f"the directory now holds another log, {tablet_id}, whose writes a restore lacks"
                 continue
             branches = source.logs[tablet_id].current() if tablet_id in source.logs else []
-            timestamp = max([newest.started if newest else 0, *(branch.end_timestamp for branch in branches)])
+            end = newest.ends.get(tablet_id) if newest else None
+            timestamp = max((branch.end_timestamp for branch in branches), default=0)
+            # A new backup says nothing about the archiver, unless that has got as far.
+            if newest and end and branches and all(branch.last_index < end.last.index for branch in branches):
+                timestamp = max(timestamp, newest.unarchived.get(tablet_id, newest.started))
+            elif newest:
+                timestamp = max(timestamp, newest.started)
             if tablet_id in local:
-                end = newest.ends.get(tablet_id) if newest else None
+                end = None if branches and read_record(local[tablet_id]) else end
                 timestamp = _first_unarchived(local[tablet_id], end, branches, timestamp) or self.started
             if not -_AHEAD_S_MAX <= self._age_s(timestamp) <= self.max_lag_s:
-                yield (f"the repository lacks {'the' if local else 'any'} writes to log {tablet_id} from "
-                       f"{time_text(timestamp)} on, which is not within the last {duration_text(self.max_lag_s)}")
+                yield (f"the {'archive' if branches else 'repository'} lacks {'the' if local else 'any'} writes to log "
+                       f"{tablet_id} from {time_text(timestamp)} on, which is not within the last "
+                       f"{duration_text(self.max_lag_s)}; the service must run with this archive, and its log says why "
+                       "archiving fails")
 
     def _file_problems(self, service: Service, chosen: SourceDir) -> Iterator[str]:
         checks = PackChecks(service.home)

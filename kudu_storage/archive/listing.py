@@ -8,7 +8,8 @@ from typing import Literal, NamedTuple
 
 from kudu_storage.archive.access import AnyPath, Key, opened
 from kudu_storage.archive.catalog import Catalog, later_logs, open_catalog
-from kudu_storage.archive.sources import Service, SourceDir
+from kudu_storage.archive.services import Service
+from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.opid import OpId
@@ -149,7 +150,7 @@ def log_info(catalog: Catalog, service: Service, source: SourceDir, tablet_id: s
                 problems.append(route.problem.detail)
                 last = 0 if route.truncation or route.problem.kind == Contradiction.kind else last
             last = max(last, route.end_timestamp if route.problem is None else _last_operation(route))
-        spans.append((min(max(first or last, source.created) + from_micros(1), last), last))
+        spans.append((min(max(first or last, source.restored_at) + from_micros(1), last), last))
     return LogInfo(tablet_id, (catalog.table_names(source, tablet_id) or [""])[-1] or None,
                    sum(len(run) for one in (history.branches if history else ()) for run in one.timeline.runs),
                    _merged(spans), tuple(dict.fromkeys(problems)))

@@ -22,11 +22,13 @@ from kudu_storage.archive import access
 from kudu_storage.archive.access import AnyPath, Key
 from kudu_storage.archive.catalog import Catalog, open_catalog
 from kudu_storage.archive.restored_logs import RestoredLogs, RestoreOptions
-from kudu_storage.archive.sources import Service, SourceDir
+from kudu_storage.archive.services import Service
+from kudu_storage.archive.sources import SourceDir, identity_of_root
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.archive.stored.records import Record, Restored, number_of
+from kudu_storage.archive.succeeding import record_restore, stranded_writes
 from kudu_storage.common import arguments
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of, time_text
 from kudu_storage.errors import (
@@ -51,7 +53,7 @@ from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildR
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record
-from kudu_storage.wal.lineage import RESTORED, directory_id
+from kudu_storage.wal.lineage import RESTORED
 from kudu_storage.wal.manifest import MANIFEST_NAME, read_log_manifest
 from kudu_storage.wal.reader import is_segment_name
 
@@ -126,7 +128,7 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
         source = service.pick(timestamp, branch)
         if key is not None and service.records and not any(record.key for record in source.records or service.records):
             raise not_encrypted(source.path)
-        if take_over and not service.records:
+        if take_over and not service.records and service.name in source.logs:
             raise InvalidArgument(f"{name!r} has no backups whose name could be taken over")
         is_same_host = source.host == os.uname().nodename
         if isinstance(surviving, bool):
@@ -144,8 +146,10 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             replaces=take_over or (is_same_host and os.path.realpath(target) == source.path))
         with _noticing_removals(service, options.surviving):
             report = restore_source(catalog, service, source, target, options)
-        if take_over:
-            service.choice_of(_identity(target)).write(catalog.repository, service.home, access.now())
+        if options.replaces and service.name not in source.logs:
+            with contextlib.suppress(*(() if take_over else (OSError,))):       # The first opening records it too.
+                record_restore(catalog, service, target, source, ends_all=take_over)
+        losses += stranded_writes(catalog, service, source) if timestamp is None and branch is None else []
         return replace(report, warnings=(*report.warnings, *losses))
 
     with access.opened(location, key, old_keys) as repository:
@@ -179,10 +183,6 @@ def _segments_in(root: Path | None) -> set[str]:
     return {name for pattern in ("wal-*", f"{WALS}/*/wal-*") if root for name in glob.glob(pattern, root_dir=root)}
 
 
-def _identity(root: Path) -> str:
-    return directory_id(str(root / WALS / "any" if is_dir(root / WALS) else root))
-
-
 def surviving_directory(source: SourceDir) -> Path | None:
     """Return the source's own directory if it is still on this host."""
     return _find_original(source)[0] if source.host == os.uname().nodename else None
@@ -194,7 +194,7 @@ def _find_original(source: SourceDir) -> tuple[Path | None, str | None]:
     try:
         if not _may_have_had_writes(root):
             return None, None
-        if _identity(root) != source.directory_id:
+        if identity_of_root(root) != source.directory_id:
             return None, (f"{root} was replaced, has lost its logs, or is a copy that only `archive restore "
                           "--surviving` would use")
         found = _logs_in(root)
@@ -267,9 +267,9 @@ def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: P
         logs = RestoredLogs(catalog, source, used, rebuilding, options)
         try:
             results = logs.rebuild()
-            if used is not None and logs.are_all and not output.is_in_place:
+            if service.name not in source.logs and logs.are_all and not output.is_in_place:
                 replace_file(str(output.root / RESTORED), verbatim=True, data=encode_checked(
-                    Restored(source.directory_id, used.manifest.source_id, access.now(), service.name)))
+                    Restored(source.directory_id, used.manifest.source_id if used else "", access.now(), service.name)))
             if options.replaces and source.logs:
                 _record_archive(catalog.repository, output.root, results)
         except BaseException as error:
@@ -308,7 +308,7 @@ def _candidates(service: Service, source: SourceDir, options: RestoreOptions) ->
     at, own = options.at, [record for record in source.records if _is_on_branch(source, record, options.timeline)]
     borrowed = [record for record in service.records if record not in source.records and source.continues(record)]
     records = [*borrowed, *(record for record in own if not source.is_outdated(record))]
-    if service.records and not records:
+    if service.records and not records and (source.records or source.restored_from or source in service.current):
         others = " or ".join(str(other) for other in service.sources if other.records)
         raise MissingOperations(f"branch {source} of {service.name!r} has no backup",
                                 advice=f"back it up; if it is lost, `archive restore --branch` with {others}")

@@ -1,35 +1,38 @@
-"""Decides which of the directories that have used one name is the service. Users know them as its branches.
+"""One of the directories that have used a name, with its backups and its logs. Users know it as a branch of the name.
 
-An archive's `History` relates the timelines of one log. A restored tablet has a new id, so this goes by directories.
-
-S1  Only a recorded fact ends a source: the user's choice, or a copy that has taken its place on the same host and path.
-    A directory that was created empty there is no copy, since the service may only have started without its disk.
-S2  A source that backs up or archives again after its end counts again.
-S3  Several sources that count are a fork. Nothing is then restored without a choice, and each keeps its own backups.
-S4  Clones of a volume are one source, whose logs fork. Nothing is then restored or expired without a choice.
+An archive's `History` relates the timelines of one log. A restored tablet has a new id, so a name goes by directories.
 """
 from __future__ import annotations
 
 import copy
 import hashlib
+import math
+import os
 from dataclasses import dataclass, field
 from functools import cached_property
+from pathlib import Path
 
-from kudu_storage.archive.stored.files import RECORDS, is_there
-from kudu_storage.archive.stored.records import Choice, Record, Restored
+from kudu_storage.archive.stored.files import is_there
+from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import time_text
-from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.fs.files.layout import WALS, TabletFiles
+from kudu_storage.fs.files.permissions import Permissions
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.wal.archive.history import Branch, History, Route
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive.layout import EXPIRED
+from kudu_storage.wal.lineage import directory_id
 
 
 @dataclass(eq=False)
 class SourceDir:
     """One directory, with its backups, oldest first, and its own branches of each log by tablet id.
 
-    Before its first backup, only `restored_from` and `restored_at` say of which directory it is a restore, and when.
+    `restored_from` and `restored_at` say of which directory it is a restore, and the hybrid time of that.
     """
 
     directory_id: str
@@ -52,10 +55,6 @@ class SourceDir:
         return f"{self.host}:{self.path}" if self.path else ""
 
     @property
-    def restored(self) -> Restored | None:
-        return self.records[-1].restored if self.records else None
-
-    @property
     def tablet_ids(self) -> set[str]:
         return {*self.logs, *(tablet_id for record in self.records for tablet_id in record.ends)} - {""}
 
@@ -73,7 +72,7 @@ class SourceDir:
         own = copy.copy(history)
         own.branches = [branch for branch in history.branches if branch.timeline.is_surviving
                         or branch.timeline.directory_id == self.directory_id
-                        or (has_log and not branch.timeline.directory_id and branch.end_timestamp > self.created)]
+                        or (has_log and not branch.timeline.directory_id and branch.end_timestamp > self.restored_at)]
         return own
 
     def routes(self, record: Record) -> dict[str, Route]:
@@ -88,7 +87,7 @@ class SourceDir:
                    for tablet_id, end in record.ends.items())
 
     def clone_error(self, at: int | None = None) -> InvalidArgument | None:
-        """Return the error for a log that has forked within this directory before a hybrid time (S4)."""
+        """Return the error for a log that has forked within this directory before a hybrid time (services.S4)."""
         for history in self.logs.values():
             own = [branch for branch in history.current() if branch.timeline.directory_id == self.directory_id != ""]
             own = [one for one in own if not any(_was_left_for(one, other) for other in own if other is not one)]
@@ -104,24 +103,23 @@ class SourceDir:
             route_of(branch, end, None).fit == Fit.AFTER_GAP for branch in self.logs[tablet_id].current())
             for tablet_id, end in record.ends.items())
 
-    def differs_from(self, other: SourceDir) -> float:
-        """Return the time of its first archived operation that the other lacks, or 0 if that is unknown."""
-        return min((max(map(self.logs[tablet_id].branches[0].differs_from, other.logs[tablet_id].branches))
-                    for tablet_id in self.logs.keys() & other.logs.keys()), default=0)
-
-    def closeness_to(self, other: SourceDir) -> tuple[float, int]:
-        return self.differs_from(other), -other.first_used
-
     # -- when it was used, in hybrid times -----------------------------------------------------------------------------
-    @property
-    def created(self) -> int:
-        """When it was restored, or 0 if it may be of any age."""
-        return self.restored_at if self.restored is None else self.restored.timestamp
+    def differs_from(self, other: SourceDir) -> float:
+        """Return the time of its first archived write that the other lacks: infinity for none, and 0 if unknown."""
+        if shared := self.logs.keys() & other.logs.keys():
+            return min(max(map(self.logs[tablet_id].branches[0].differs_from, other.logs[tablet_id].branches))
+                       for tablet_id in shared)
+        # The log of a restored tablet begins with operation 2, which the restore has written.
+        firsts = (history.branches[0].find(3) for history in self.logs.values())
+        return min((first.timestamp for first in firsts if first), default=0)
+
+    def has_all_of(self, other: SourceDir) -> bool:
+        return bool(self.logs.keys() & other.logs.keys()) and other.differs_from(self) == math.inf
 
     @property
     def first_used(self) -> int:
         return min([*(record.started for record in self.records[:1]),
-                    *(branch.timeline.owner.since if branch.timeline.owner else self.created
+                    *(branch.timeline.owner.since if branch.timeline.owner else self.restored_at
                       for branch in self.branches)])
 
     @cached_property
@@ -137,6 +135,9 @@ class SourceDir:
         """The last segment of each timeline, and under "" the number of the last backup. It needs no clock."""
         return {"": self.records[-1].number if self.records else 0, **{one.name: one.last for one in self.branches}}
 
+    def has_passed(self, progress: dict[str, int]) -> bool:
+        return any(last > progress.get(name, -1) for name, last in self.progress.items())
+
     def follows(self, other: SourceDir) -> bool:
         """Return whether the other was last used before this one was first."""
         if self.records and other.records:
@@ -148,111 +149,19 @@ def _was_left_for(older: Branch, newer: Branch) -> bool:
     """Return whether a directory went on in another branch, although the segments that show it cannot be read."""
     if set(older.truncations) < set(newer.truncations) and older.outline(older.last) is None:
         return True
-    owner = newer.timeline.owner        # `expire` shortens a timeline only while there is no fork (S4).
+    owner = newer.timeline.owner        # `expire` shortens a timeline only while there is no fork (services.S4).
     return owner is not None and older.end_timestamp <= owner.since and is_there(newer.timeline.location / EXPIRED)
 
 
-@dataclass(eq=False)
-class Service:
-    """All that a repository has under one name. `corrupt` has the ids of the records that cannot be read."""
+def identity_of_root(root: Path) -> str:
+    """Return the id of the directory of a log, or of a WAL root. Raises OSError."""
+    return directory_id(str(root / WALS / "any" if is_dir(root / WALS) else root))
 
-    name: str
-    home: Location
-    sources: list[SourceDir]
-    choices: list[Choice] = field(default_factory=list)
-    corrupt: list[str] = field(default_factory=list)
 
-    @property
-    def records(self) -> list[Record]:
-        return sorted((record for source in self.sources for record in source.records), key=lambda one: one.number)
+def logs_of(roots: ServerRoots) -> list[TabletFiles]:
+    return list(roots.tablets()) if is_dir(roots.wal_root / WALS) else [TabletFiles("", roots.wal_root)]
 
-    def has_expired(self, *records: Record) -> bool:
-        """Return whether one of these backups was deleted after the catalog was read (claims.C1). Raises OSError."""
-        return not all(is_there(self.home / RECORDS / record.id) for record in records)
 
-    @cached_property
-    def current(self) -> list[SourceDir]:
-        """The sources that count (S1, S2)."""
-        known = {source.directory_id for source in self.sources}
-        # A restore that takes over chooses its directory before that has stored anything.
-        others = next((choice.others for choice in reversed(self.choices) if choice.directory_id in known), {})
-        left = [source for source in self.sources if any(
-            last > others.get(source.directory_id, {}).get(name, -1) for name, last in source.progress.items())]
-        return [older for older in left if not any(self._replaces(newer, older) for newer in left)] or left
-
-    def _replaces(self, newer: SourceDir, older: SourceDir) -> bool:
-        """S1. The newer one may have been renamed since."""
-        places = {newer.place, *(f"{record.host}:{record.path}" for record in newer.records)}
-        if newer is older or older.place not in places or not newer.follows(older):
-            return False
-        is_restored = newer.restored is not None and newer.restored.name == self.name
-        is_stray = not (older.records or self._originals_of(older))
-        return is_restored or is_stray or not self._ancestry(newer).isdisjoint(self._ancestry(older))
-
-    def _ancestry(self, source: SourceDir) -> set[SourceDir]:
-        """Return a source, its originals, and theirs."""
-        found = [source]
-        for one in found:
-            found += [original for original in self._originals_of(one) if original not in found]
-        return set(found)
-
-    def _originals_of(self, source: SourceDir) -> list[SourceDir]:
-        """Return the sources of which one may be a copy."""
-        if source.restored is not None:
-            return [other for other in self.sources if other.directory_id == source.restored.directory_id]
-        return [other for other in self.sources if other.directory_id == source.restored_from
-                or (other.first_used < source.first_used and other.tablet_ids & source.tablet_ids)]
-
-    def _at(self, source: SourceDir, timestamp: int) -> SourceDir:
-        """Return the source that was in a source's place at a hybrid time."""
-        for _ in self.sources:
-            if timestamp > (source.created or source.first_used):
-                break
-            replaced = sorted((older for older in self.sources if self._replaces(source, older)
-                               and (older.records or self._originals_of(older))), key=lambda older: older.first_used)
-            # Its own original shares the most operations with it. Other copies of that one are younger.
-            if not (before := replaced or sorted(self._originals_of(source), key=source.closeness_to)):
-                break
-            if not source.created and not replaced and 0 < source.differs_from(before[-1]) < timestamp:
-                break       # It was written some time before it first archived.
-            truncated = (cut.timestamp for branch in before[-1].branches for cut in branch.truncations)
-            if not source.created and max([before[-1].last_used, *truncated]) < timestamp:
-                break       # It was copied at an unknown time.
-            source = before[-1]
-        return source
-
-    def branch(self, name: str) -> SourceDir | None:
-        """Return the source with this id, or with a timeline of this name."""
-        return next((source for source in self.sources
-                     if name == source.id or any(name == branch.name for branch in source.branches)), None)
-
-    def pick(self, at: int | None, branch: str | None) -> SourceDir:
-        """Return the source to restore. Raises NotFound, MissingOperations, or InvalidArgument at a fork (S3)."""
-        if branch is not None:
-            if (named := self.branch(branch)) is None:
-                raise NotFound(f"{self.name!r} has no branch {branch!r}",
-                               advice="one of " + ", ".join(map(str, self.sources)))
-            return named
-        found = self.current
-        if at is not None:
-            found = list(dict.fromkeys(self._at(source, at) for source in found))
-            first = min(found, key=lambda source: source.first_used)
-            if first.last_used >= at:       # A later source may stand for a quiet one that it has replaced.
-                found = [source for source in found if source is first or source.created or source.first_used < at
-                         or any(self._replaces(source, older) for older in self.sources if older is not first)]
-        if len(found) > 1:
-            raise self.fork_error(found)
-        if at is not None and at < found[0].created:
-            raise MissingOperations(f"{self.name!r} was restored at {time_text(found[0].created)}, and what it had "
-                                    "before then has expired or has another name",
-                                    advice=f"a later time, or --branch {found[0].id} for the restored copy's own past")
-        return found[0]
-
-    def fork_error(self, sources: list[SourceDir]) -> InvalidArgument:
-        return InvalidArgument(f"{self.name!r} has forked into the branches {', '.join(map(str, sources))}",
-                               advice="`kudu-storage archive choose` with the real service's branch, or `archive "
-                                      "restore --branch`; a copy that stays in use needs `archive backup --name`")
-
-    def choice_of(self, directory_id: str) -> Choice:
-        return Choice(directory_id, {source.directory_id: source.progress for source in self.sources
-                                     if source.directory_id != directory_id})
+def permissions_for_home(roots: ServerRoots, home: Location) -> Permissions:
+    """Return the most that the directory of a name may allow. Raises OSError."""
+    return SourcePermissions.of(logs_of(roots), home if isinstance(home, Path) else os.sep).for_any_files

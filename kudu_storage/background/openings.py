@@ -20,11 +20,11 @@ from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.forks import after_fork_in_child
 
 
-class _Closable(Protocol):
+class Closable(Protocol):
     def close(self) -> None: ...
 
 
-_T = TypeVar("_T", bound=_Closable)
+_T = TypeVar("_T", bound=Closable)
 _cancelled: dict[StepEvent, str] = {}       # the directory of each cancelled opening, by the event of its end
 after_fork_in_child(_cancelled.clear)
 

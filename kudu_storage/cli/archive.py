@@ -215,7 +215,6 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
              + (f", with the newer segments in {report.surviving}" if report.surviving else ""))
         for note in (note for result in report.results for note in result.notes):
             _say(f"  {note}")
-        _say("If it replaces the original, back it up now.")
 
 
 @archive.command()
@@ -232,6 +231,24 @@ def choose(location: str, branch: str, old_keys: list[bytes]) -> None:
 
     for name in run(location, branch, key=given_provider(), old_keys=old_keys):
         _say(f"{name}: branch {branch} is now the current one")
+
+
+@archive.command()
+@click.argument("location")
+@click.argument("name")
+@click.option("--dry-run", "--dry_run", is_flag=True, help="Only print what would be deleted.")
+@with_old_keys
+@with_keys
+def delete(location: str, name: str, dry_run: bool, old_keys: list[bytes]) -> None:
+    """Delete all backups and archived segments of a NAME that is no longer in use.
+
+    It cannot be undone. What another name needs stays.
+    """
+    from kudu_storage.archive import delete as run
+
+    report = run(location, name, dry_run=dry_run, key=given_provider(), old_keys=old_keys)
+    _say(f"{report.name}: {'would delete' if dry_run else 'deleted'} {counted(len(report.deleted), 'backup')} and "
+         f"{counted(report.segment_count, 'segment')}")
 
 
 class _RestoreLine(StatusLine):

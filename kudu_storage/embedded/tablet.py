@@ -26,7 +26,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend, WritableTabletBackend
 from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
 from kudu_storage.embedded.backends.local import LocalTabletBackend
-from kudu_storage.embedded.backends.opening import check_before_opening, create_local, open_local
+from kudu_storage.embedded.backends.opening import check_before_opening, create_local, open_local, open_restored
 from kudu_storage.embedded.backends.options import (
     DEFAULT,
     Options,
@@ -84,6 +84,7 @@ from kudu_storage.wal.options import (
     check_shared,
     check_types,
 )
+from kudu_storage.wal.repository_port import check_restoring
 from kudu_storage.wal.retention import RetentionPolicy
 
 if TYPE_CHECKING:
@@ -196,7 +197,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
              disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
-             allow_added_columns: bool = False, evolve: bool = False,
+             allow_added_columns: bool = False, evolve: bool = False, restore_if_missing: bool = False,
              key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
              ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
              history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
@@ -229,6 +230,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             evolve: Treat `create` as today's schema of a program that changes: add the columns that the table lacks,
                 find renamed fields by their aliases, and accept the columns of other releases. A change that cannot
                 work is refused, and nothing is altered. Any number of processes may pass it at once.
+            restore_if_missing: As for `Log.open()`: a missing directory is restored from `archive` with all its tables,
+                and `create` applies only to a table that the archive lacks. All files must be under `path`.
             key: 32 secret bytes with which new directories are encrypted. All their tablets then need them.
             maintenance: With "background", the default, flushes, compactions and log GC run by themselves, and
                 writers wait when the memory budget is exhausted. With "manual", nothing runs by itself.
@@ -279,6 +282,12 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if (allow_added_columns or evolve) and schema is None:
             raise InvalidArgument(f"{'evolve' if evolve else 'allow_added_columns'} has no effect without create",
                                   advice="create=schema")
+        check_restoring(restore_if_missing, options.get("archive"))
+        if restore_if_missing:
+            return open_restored(partial(
+                cls.open, path, tablet_id=tablet_id, create=create, table_name=table_name, disk=disk, shared=shared,
+                timeout=timeout, allow_added_columns=allow_added_columns, evolve=evolve, **options),
+                roots, options, read_only=read_only, timeout=timeout)
         if not read_only:
             check_not_a_node(roots.wal_root)
         elif node_roots(roots.wal_root):

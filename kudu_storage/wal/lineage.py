@@ -60,13 +60,21 @@ def directory_id(log_directory: str) -> str:
     For a tablet it is that of `wals`, because a starting Kudu server and a tablet copy replace the log's own. A restore
     makes a new directory even where it fills the old one, as on a mount point.
     """
-    parent = os.path.dirname(os.path.abspath(log_directory))
-    is_tablet = os.path.basename(parent) == WALS
-    identity = identity_of(parent if is_tablet else log_directory)
+    root = _root_of(log_directory)
+    identity = identity_of(log_directory if root is None else os.path.join(root, WALS))
     with contextlib.suppress(FileNotFoundError):
-        restored = Path(os.path.dirname(parent) if is_tablet else log_directory, RESTORED).read_bytes()
-        return f"{identity}-{zlib.crc32(restored):08x}"
+        return f"{identity}-{zlib.crc32(Path(root or log_directory, RESTORED).read_bytes()):08x}"
     return identity
+
+
+def is_restored(log_directory: str) -> bool:
+    return exists(os.path.join(_root_of(log_directory) or log_directory, RESTORED))
+
+
+def _root_of(log_directory: str) -> str | None:
+    """Return the WAL root of a tablet's log, or None for a plain log."""
+    parent = os.path.dirname(os.path.abspath(log_directory))
+    return os.path.dirname(parent) if os.path.basename(parent) == WALS else None
 
 
 def read_truncations(log_directory: str, name: str = TRUNCATIONS_NAME) -> tuple[Truncation, ...]:

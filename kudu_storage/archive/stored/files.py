@@ -16,24 +16,23 @@ from kudu_storage.fs.files.layout import BACKUPS
 from kudu_storage.fs.files.permissions import Permissions, make_parents, restrict, set_mode
 from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.replacement import replacing
-from kudu_storage.fs.object_stores.paths import Location, root_of
+from kudu_storage.fs.object_stores.paths import Location, for_commands, root_of
+from kudu_storage.wal.archive.layout import notice_name
 
 RECORDS, PACKS, CLAIMS, CHOICES, RETIRED = "records", "packs", "claims", "choices", "retired"
 
 
 class Repository:
-    """An archive's location. `address` may have credentials, so messages show `root`. Methods raise OSError."""
+    """An archive's location. Methods raise OSError.
+
+    `address` may have credentials, so messages show `root`, and the commands in them `public`.
+    """
 
     def __init__(self, location: str | os.PathLike[str]) -> None:
         self.address = arguments.path(location, "the location of a repository")
         root = root_of(self.address)
         self.root = root.absolute() if isinstance(root, Path) else root
-        self._disk = Disk()
-
-    def require(self) -> None:
-        """Raise NotFound if the location is missing."""
-        if not is_dir(self.root):
-            raise self.empty_error()
+        self.public, self._disk = for_commands(self.address), Disk()
 
     def empty_error(self) -> NotFound:
         return NotFound("there are no backups or archived segments here", path=str(self.root),
@@ -43,6 +42,10 @@ class Repository:
         """Return the directory of a name's backups. Any name gives a short one that each store accepts."""
         digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()
         return self.root / BACKUPS / f"{re.sub(r'[^A-Za-z0-9_]+', '_', name)[:40]}-{digest[:16]}"
+
+    def notice_for(self, directory_id: str) -> Location:
+        """Return the file that tells a directory's archiver that it has been replaced."""
+        return self.root / BACKUPS / notice_name(directory_id)
 
     def homes(self) -> list[Location]:
         return [home for home in entries(self.root / BACKUPS) if re.fullmatch(r"\w+-[0-9a-f]{16}", home.name)]

@@ -1,4 +1,4 @@
-"""The record of a stored backup, which is written last, and the small records of choices and restores."""
+"""The record of a stored backup, which is written last, and the small records of successions and restores."""
 from __future__ import annotations
 
 import contextlib
@@ -43,6 +43,8 @@ class Record:
         tables: The table of each tablet id. It is empty for an encrypted source.
         archived_logs: The ids of its logs that had archived segments here by then.
         other_logs: The ids of the logs that the archive had by then, and the source did not.
+        unarchived: For each log that has an archive, the hybrid time of its first write that was not there by then.
+        is_automatic: Whether an opening has taken it, because no backup led to the source's archived segments.
     """
 
     id: str
@@ -59,6 +61,8 @@ class Record:
     permissions: SourcePermissions
     key: WrappedKey | None
     packs: list[Pack]
+    unarchived: dict[str, int]
+    is_automatic: bool
 
     @property
     def number(self) -> int:
@@ -92,7 +96,8 @@ class Record:
                    stored["archived_logs"], stored["other_logs"],
                    SourcePermissions(*(_by_number(*one) for one in stored["permissions"])),
                    key and WrappedKey(bytes.fromhex(key[0]), bytes.fromhex(key[1]), key[2]),
-                   [Pack(*pack) for pack in stored["packs"]])
+                   [Pack(*pack) for pack in stored["packs"]], stored.get("unarchived", {}),
+                   stored.get("is_automatic", False))
 
 
 def _by_name(model: Permissions) -> list[int | str]:
@@ -145,20 +150,31 @@ def read_records(home: Location) -> tuple[list[Record], list[str]]:
     return sorted(records, key=lambda record: (record.number, record.started)), corrupt
 
 
-class Choice(NamedTuple):
-    """The directory that is the real service. `others` has the `SourceDir.progress` of each other one by then."""
+class Succession(NamedTuple):
+    """A directory that has become the service. A name's last one is the pointer to its present directory.
+
+    Attributes:
+        ended: The directories that it ends, each with its `SourceDir.progress` by then.
+        previous: The directory that was the service until then, or "" for none.
+        since: That hybrid time. The choices of release 0.6.0 have neither, and then it is 0.
+        is_final: Whether those that it ends stay so, even if they go on.
+    """
 
     directory_id: str
-    others: dict[str, dict[str, int]]
+    ended: dict[str, dict[str, int]]
+    previous: str = ""
+    since: int = 0
+    is_final: bool = False
 
     def write(self, repository: Repository, home: Location, timestamp: int) -> None:
         repository.write(home / CHOICES / next_id(home / CHOICES, timestamp), encode_checked(self))
 
 
-def read_choices(home: Location) -> list[Choice]:
-    """Return the choices, oldest first. A corrupt one may have revoked those before it, so they do not count."""
-    choices: list[Choice] = []
+def read_successions(home: Location) -> dict[str, Succession]:
+    """Return a name's successions by id, oldest first. A corrupt one may have revoked those before it."""
+    found: dict[str, Succession] = {}
     for path in _numbered(home / CHOICES):
-        choice = decode_checked(read(path) or b"", lambda stored: Choice(*stored), str(path))
-        choices = [] if choice is None else [*choices, choice]
-    return choices
+        if (data := read(path)) is not None:
+            one = decode_checked(data, lambda stored: Succession(*stored), str(path))
+            found = {} if one is None else {**found, path.name: one}
+    return found

@@ -23,6 +23,8 @@ from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.arguments import seconds
+from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.layout import new_tablet
 from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.backends.log_sink import Closable, WalSink
@@ -65,6 +67,8 @@ from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_files import verdict_of
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive
+from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.way_out import LOST_ROWSET, unplanned_advice
 
 _log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
@@ -111,6 +115,17 @@ def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: 
         check(view.schema, options.get("version_column") if view._now.report.pending else view.version_column)
     finally:
         view.close(None)
+
+
+def open_restored(open_tablet: Callable[[], _User], roots: ServerRoots, options: Options, *, read_only: bool,
+                  timeout: Duration | None) -> _User:
+    """Call `open_tablet` as the option `restore_if_missing` says."""
+    archive = check_archive(options["archive"], ARCHIVE_TIMEOUT, read_only=read_only)
+    assert archive is not None
+    if {*roots.data_roots, roots.metadata_root} != {roots.wal_root}:
+        raise InvalidArgument("a restore puts all files into one directory, so restore_if_missing cannot be combined "
+                              "with fs_data_dirs or fs_metadata_dir", path=str(roots.wal_root))
+    return repository().open_restored(open_tablet, roots, archive.target, options.get("key"), seconds(timeout))
 
 
 def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema: Schema, table_name: str,

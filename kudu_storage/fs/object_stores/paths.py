@@ -382,6 +382,14 @@ def without_secrets(text: str) -> str:
     return text if address is None else address.public
 
 
+def for_commands(text: str) -> str:
+    """Return an absolute directory, or a URL with only those options that are no secrets. Raises InvalidArgument."""
+    if (address := address_of(text)) is None:
+        return os.path.abspath(text)
+    options = [one for one in address.url.partition("?")[2].split("&") if one.partition("=")[0] in _PUBLIC_OPTIONS]
+    return f"{address.public}?{'&'.join(options)}" if options else address.public
+
+
 def address_of(text: str, contents: str = "backups") -> StoreAddress | None:
     """Parse a URL, or return None for a directory. `contents` says in messages what is kept there.
 

@@ -40,6 +40,11 @@ def key_name(key: WrappedKey) -> str:
     return hashlib.sha256(f"{key.material.hex()}:{key.iv.hex()}:{key.version}".encode()).hexdigest()
 
 
+def notice_name(directory_id: str) -> str:
+    """Return the name of the file among a repository's backups that names the successor of a directory."""
+    return f"replaced.{hashlib.sha256(directory_id.encode()).hexdigest()[:32]}"
+
+
 def temporary_name(name: str, content_mark: bytes) -> str:
     """Return the name under which a file is written. A retry replaces what a crash left, and another writer does not.
     """

@@ -5,8 +5,10 @@ A2  A segment is durable in the log before it is archived, so a power loss does 
 A3  Nothing that was read from the log's files before or during a truncation counts after it.
 A4  The segment in which a write failed is not archived. Recovery decides where it ends.
 A5  A segment follows its predecessor in its timeline, or else begins a new one with a warning.
-A6  Nothing is written to an archive other than the recorded one, which may be an empty mount point.
+A6  Nothing is written to the recorded location while that lacks the archive, because it may be an empty mount point.
+    Another location is a new archive.
 A7  After a gap, archiving goes on, so that rebuilds see the gap. It is an error, and stops log GC, until a reset.
+A8  A directory that has been replaced goes on in its own timeline, and reports that as an error.
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
@@ -27,6 +29,7 @@ from typing import Any, Final
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage._native.wal.writer import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common import hybrid_time
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import (
@@ -43,19 +46,22 @@ from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
-from kudu_storage.wal.archive.owner import Claim
-from kudu_storage.wal.archive.recognition import first_missing, require_recorded
+from kudu_storage.wal.archive.owner import Claim, successor_of
+from kudu_storage.wal.archive.recognition import first_missing, is_recorded
 from kudu_storage.wal.archive.recorder import Recorder
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
 from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
 from kudu_storage.wal.archive_options import ArchiveOptions
 from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.archive_record import ArchiveRecord
+from kudu_storage.wal.lineage import is_restored
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.log_sync import syncing_segments
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
+from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.retention import ArchiveFacts
+from kudu_storage.wal.way_out import is_embedded
 
 _log = get_logger(__name__)
 PATIENCE_S: Final = 10.0        # how long close() waits for a store that makes no progress
@@ -116,7 +122,7 @@ class LogArchive(ArchivePort):
         self._archiver = process_archiver()
         self.place = _places.setdefault(options.target, _ArchivePlace())
         self._directory, self._tablet_id, self._is_synced = directory, tablet_id, is_synced
-        self._pid = os.getpid()
+        self._pid, self._opened_at = os.getpid(), hybrid_time.now()
         self._lock = _thread.RLock()        # Guards the next five, and is never held across I/O.
         self._writer = writer
         self._generation = 0                # A3: it rises when the writer is given up, and when there is a new one
@@ -138,6 +144,7 @@ class LogArchive(ArchivePort):
         self._retry_at = self._progress_at = -math.inf
         self._last_success: float | None = None
         self._failing_since: float | None = None
+        self._replacement: KuduStorageError | None = None
 
     def start(self) -> None:
         self._record_location()
@@ -173,9 +180,9 @@ class LogArchive(ArchivePort):
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
     def error(self) -> KuduStorageError | None:
-        """Why the last attempt failed, or else the gap, or None. It does not block."""
+        """Why the last attempt failed, or else the gap or the replacement, or None. It does not block."""
         failure = self._failure
-        return self._recorder.gap_error() if failure is None else failure[1]
+        return self._recorder.gap_error() or self._replacement if failure is None else failure[1]
 
     def facts(self) -> ArchiveFacts:
         archived = self.archived        # first, because a gap is recorded before this rises
@@ -225,6 +232,8 @@ class LogArchive(ArchivePort):
                               advice="wait again; archiving goes on")
         if self._has_gap() and (error := self._recorder.gap_error()) is not None:
             raise error
+        if (error := self._replacement) is not None:
+            raise copy.copy(error)
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
         """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""
@@ -388,6 +397,7 @@ class LogArchive(ArchivePort):
                 self._lost_number = 0
                 if sequence == closed:
                     self._timeline.note_latest(segment)
+                    self._look_for_successor()
             self._set_archived(generation, sequence)
             self._last_success = time.time()
 
@@ -400,8 +410,14 @@ class LogArchive(ArchivePort):
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
         store, record = self._open_store(), self._recorder.read()
-        # Write to no other archive than the recorded one, such as an empty mount point (A6).
-        require_recorded(store, self.options.name, record, min(sizes), self._directory.path)
+        if not is_recorded(store, self.options.name, record, min(sizes), self._directory.path):     # A6
+            _log.warning("log %s: it archives to %s from now on, and no longer to %s", self._directory.path,
+                         self.options.name, record.location)
+            with self._recorder.lock:
+                self._require_generation(generation)
+                self._recorder.forget()
+                self._recorder.begin()
+            record = self._recorder.read()
         claim = Claim(store, self._directory.path, closed)
         self._require_generation(generation)
         timeline, shared = choose_timeline(
@@ -413,9 +429,15 @@ class LogArchive(ArchivePort):
                 self._require_generation(generation)
                 self._recorder.note_gap(missing, record)
         store.prepare(timeline.name)
+        is_introduced = False
         if timeline.name != record.timeline:
             timeline.note_origin(self._directory.path)
-        if shared is None and (timeline.number > 1 or min(sizes) > 1 or self._last_success is not None):
+            if (timeline.number > 1 or is_restored(self._directory.path)) and is_embedded(self._directory.path) \
+                    and not (record.timeline and claim.owns(record.timeline)):
+                repository().introduce(self._directory.path, self.options.target, self._opened_at, self._note_progress)
+                is_introduced = True
+        if shared is None and not is_introduced and (timeline.number > 1 or min(sizes) > 1
+                                                     or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
                          "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))
@@ -423,6 +445,16 @@ class LogArchive(ArchivePort):
             shared.update(range(min(sizes), min(timeline.first_unexpired(), max(shared))))
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
         self._set_archived(generation, min(sizes) - 1, is_stored=False)
+
+    def _look_for_successor(self) -> None:
+        """A8. A store that refuses the question fails no archiving."""
+        with contextlib.suppress(OSError):
+            place, was_replaced = successor_of(self._open_store(), self._directory.path), self._replacement is not None
+            self._replacement = None if place is None else InvalidArgument(
+                f"the directory has been replaced by {place}, so a restore lacks the writes that it makes now",
+                path=self._directory.path, advice="stop this program, and move the directory away")
+            if self._replacement is not None and not was_replaced:
+                _log.warning("log %s: %s", self._directory.path, self._replacement)
 
     def _open_store(self) -> Store:
         if self._store is None:

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
-from kudu_storage.fs.files.layout import segment_sequence
-from kudu_storage.wal.archive.layout import temporary_name
+from kudu_storage.fs.files.layout import BACKUPS, segment_sequence
+from kudu_storage.wal.archive.layout import notice_name, temporary_name
 from kudu_storage.wal.archive.stores import Store
 from kudu_storage.wal.backup.manifest import recorded_end
 from kudu_storage.wal.lineage import Truncation, directory_id, read_truncations, truncations_of
@@ -50,6 +50,13 @@ def parse_owner(data: bytes) -> Owner | None:
     """Return what the file says, or None if it is corrupt."""
     return decode_checked(data, lambda stored: Owner(stored["directory_id"], stored["place"], stored["since"],
                                                      stored["closed_sequence"], truncations_of(stored["truncations"])))
+
+
+def successor_of(store: Store, log_directory: str) -> str | None:
+    """Return the host and path of the directory that has replaced a log's for good, or None. Raises OSError."""
+    name = notice_name(directory_id(log_directory))
+    size = store.sizes(BACKUPS, [name]).get(name)
+    return None if size is None else os.fsdecode(store.read(posixpath.join(BACKUPS, name), 0, size))
 
 
 class Claim:

@@ -5,6 +5,8 @@ only if it lacks the recorded one.
 """
 from __future__ import annotations
 
+import os
+
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.layout import parse_timeline
@@ -15,26 +17,34 @@ from kudu_storage.wal.archive_record import ArchiveRecord
 from kudu_storage.wal.way_out import reset_advice
 
 
-def require_recorded(store: Store, location: str, record: ArchiveRecord, first_sequence: int, directory: str) -> None:
-    """Raise DiskError unless the store is the recorded archive. `first_sequence` is the log's first segment."""
+def is_recorded(store: Store, location: str, record: ArchiveRecord, first_sequence: int, directory: str) -> bool:
+    """Return False for a new archive at another location. `first_sequence` is the log's first segment.
+
+    Raises DiskError if the recorded location lacks the archive, as an empty mount point does.
+    """
     if (parsed := parse_timeline(record.timeline)) is None:     # Nothing has been archived yet.
-        return
+        return True
     timeline = Timeline(store, *parsed, None)
     if timeline.has(record.sequence):
-        return
+        return True
     if (latest := timeline.latest_sequence()) > record.sequence and timeline.has(latest):
-        return      # The recorded segment has expired.
-    last = f"{record.timeline}/{segment_name(record.sequence)}"
-    anew = f"to begin a new one, use {reset_advice(directory)}, and take a backup"
-    if location != record.location:
-        raise DiskError(f"this is not the log's archive, which is {record.location} and has {last}", path=location,
-                        advice=f"use that archive, or copy it here; {anew}")
+        return True     # The recorded segment has expired.
+    if not _is_same_place(location, record.location):
+        return False
     if timeline.is_pruned_through(record.sequence):
-        return      # Users may delete the segments that precede their oldest backup. An unmounted disk has no timeline.
+        # Users may delete the segments that precede their oldest backup. An unmounted disk has no timeline.
+        return True
     # It may have lost only its last segments, which the log can give it again.
     if not timeline.sizes(range(max(first_sequence - 1, 1), record.sequence)):
-        raise DiskError(f"the archive lacks {last}, so it is not mounted, or was emptied or replaced", path=location,
-                        advice=f"mount or restore it; {anew}")
+        raise DiskError(f"the archive lacks {record.timeline}/{segment_name(record.sequence)}, so it is not mounted, "
+                        "or was emptied or replaced", path=location,
+                        advice=f"mount or restore it; to begin a new one, use {reset_advice(directory)}, and take a "
+                               "backup")
+    return True
+
+
+def _is_same_place(location: str, other: str) -> bool:
+    return location == other or (os.path.isabs(location) and os.path.realpath(location) == os.path.realpath(other))
 
 
 def first_missing(store: Store, record: ArchiveRecord, chosen: Timeline, first_sequence: int,

@@ -12,6 +12,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
@@ -41,6 +42,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import tablet_id_by_path
+from kudu_storage.fs.roots import single_root
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import line_appender
@@ -64,6 +66,7 @@ from kudu_storage.wal.options import (
     check_shared,
     check_types,
 )
+from kudu_storage.wal.repository_port import check_restoring, repository
 from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
@@ -120,7 +123,7 @@ class Log(LogAppender):
              archive: str | os.PathLike[str] | None = None,
              archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: Duration | None = None,
              scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None,
-             zero_ahead: bool = True) -> Log:
+             zero_ahead: bool = True, restore_if_missing: bool = False) -> Log:
         """Open a log for appending and reading.
 
         Args:
@@ -159,6 +162,10 @@ class Log(LogAppender):
             scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
             zero_ahead: Write zeros ahead of small appends. That makes them and their syncs cheaper on ext4, but can
                 double the bytes that the disk writes. In a shared log, it applies to this process's appends.
+            restore_if_missing: If the directory is missing or empty, restore its latest state from `archive`, where it
+                has the last part of `path` as its name. It then replaces all other directories of that name. `create`
+                applies only if the archive lacks the name; one that cannot be reached is an error, and so is a
+                directory that has been replaced. Of several processes, one restores and the others wait.
 
         Raises:
             NotFound: There is no log at `path`, and `create` is false.
@@ -173,6 +180,7 @@ class Log(LogAppender):
         wait_for_cancelled_openings(place)
         check_types(read_only=(read_only, bool))
         check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
+        check_restoring(restore_if_missing, archive)
         provider = provider_of(key)
         if read_only:
             if create or begin is not None:
@@ -195,6 +203,14 @@ class Log(LogAppender):
         if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
                                           and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
             raise InvalidArgument("tablet_id is not a valid tablet id", advice="32 hex digits")
+        if restore_if_missing and options.archive is not None:
+            return repository().open_restored(partial(
+                cls.open, path, create=create, durability=durability, segment_size=segment_size,
+                compression=compression, queue_size=queue_size, cache_size=cache_size, retention=retention,
+                tablet_id=tablet_id, schema=schema, schema_version=schema_version, begin=begin, disk=disk,
+                auto_gc=auto_gc, when_full=when_full, shared=shared, key=key, archive=archive,
+                archive_timeout=archive_timeout, timeout=timeout, scrub=scrub, scrub_rate=scrub_rate,
+                zero_ahead=zero_ahead), single_root(place), options.archive.target, key, seconds_of(timeout))
         given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
         disk = default_disk(place) if disk is None else disk
         ensure_directory(place, create, disk)

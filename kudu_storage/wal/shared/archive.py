@@ -7,6 +7,7 @@ before it looks for others, so at least one finds itself the last.
 from __future__ import annotations
 
 import contextlib
+import copy
 import fcntl
 import math
 import os
@@ -69,6 +70,10 @@ class SharedLogArchive(LogArchive):
         if not self._can_archive:
             raise self._inability()
         super().flush(timeout_s, began, sleep)
+        if not self._has_turn and sleep is None:        # Only the process that has archived knows of a successor.
+            self._look_for_successor()
+            if self._replacement is not None:
+                raise copy.copy(self._replacement)
 
     def reset(self) -> None:
         if not self._can_archive:

@@ -1,0 +1,101 @@
+"""Decides, on a directory's own host, whether it succeeds the service of a name, and records that (services.S1)."""
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from kudu_storage.archive import access
+from kudu_storage.archive.catalog import Catalog
+from kudu_storage.archive.services import Service
+from kudu_storage.archive.sources import SourceDir, identity_of_root, permissions_for_home
+from kudu_storage.archive.stored.files import Repository
+from kudu_storage.archive.stored.records import Succession, read_successions
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.fs.roots import server_roots
+from kudu_storage.wal.way_out import command
+
+
+def is_here(source: SourceDir) -> bool | None:
+    """Return whether a source is still at its path on this host, or None if that cannot be told from here."""
+    if source.host != os.uname().nodename or not source.path:
+        return None
+    try:
+        return identity_of_root(Path(source.path)) == source.directory_id
+    except OSError as error:
+        return False if isinstance(error, FileNotFoundError) else None
+
+
+def begin(repository: Repository, service: Service, root: Path, succession: Succession) -> None:
+    """Record a succession of the directory at this path. Raises OSError."""
+    repository.create_home(service.home, permissions_for_home(server_roots(root), service.home))
+    service.record(repository, succession)
+
+
+def record_restore(catalog: Catalog, service: Service, root: Path, original: SourceDir, *, ends_all: bool) -> None:
+    """Record that a restored directory follows the source at its path from now on, or all of them. Raises OSError."""
+    path = os.path.realpath(root)
+    ended = [source for source in service.sources if ends_all or source.path == path]
+    previous = [source for source in service.current if source in ended and (source.records or source is original)]
+    if (directory_id := identity_of_root(root)) != original.directory_id:       # Tables may have been added to that.
+        begin(catalog.repository, service, root, service.succession(
+            directory_id, ended, (previous[0] if len(previous) == 1 else original).directory_id, access.now()))
+
+
+def take_over(repository: Repository, service: Service, root: Path, since: int) -> None:
+    """Make a directory the service for good, and tell the archivers of all others. Raises OSError."""
+    own = identity_of_root(root)
+    previous = next((source.directory_id for source in service.current if source.directory_id != own), "")
+    beginning = (previous, since) if (known := service.source(own)) is None else service.beginning_of(known)
+    succession = service.succession(own, service.sources, *beginning)
+    unused: dict[str, dict[str, int]] = {one.directory_id: {} for one in service.recorded.values()
+                                         if one.directory_id != own}
+    begin(repository, service, root, succession._replace(ended=unused | succession.ended, is_final=True))
+    # Of two that take over at once, at least one sees the other here, and the later one in the list wins.
+    *earlier, last = read_successions(service.home).values()
+    for directory_id in {*(one.directory_id for one in earlier), *last.ended} - {last.directory_id}:
+        if service.successor_of(directory_id) is None:
+            place = f"{os.uname().nodename}:{os.path.realpath(root)}" if last.directory_id == own else "another one"
+            repository.write(repository.notice_for(directory_id), os.fsencode(place))
+
+
+def settle(repository: Repository, service: Service, directory_id: str) -> Iterator[InvalidArgument]:
+    """Record what a directory's backup has shown, and yield the error if it is not the service. Raises OSError."""
+    own, others = service.source(directory_id), [one for one in service.current if one.directory_id != directory_id]
+    if own is not None and own in service.current and len(others) == 1 and own.follows(others[0]) \
+            and is_here(others[0]) is False \
+            and (beginning := service.beginning_of(own))[0] == others[0].directory_id:
+        service.record(repository, service.succession(directory_id, others, *beginning))
+        return
+    service.record(repository)
+    if service.successor_of(directory_id) is not None:
+        yield replaced_error(repository, service, directory_id)
+    elif len(service.current) > 1:
+        yield service.fork_error(service.current)
+
+
+def replaced_error(repository: Repository, service: Service, directory_id: str) -> InvalidArgument:
+    own, advice = service.source(directory_id), "move it away, so that the next start restores the service"
+    if own is not None:
+        advice += ("; or, to give up what was written elsewhere since, "
+                   + command("archive", "choose", repository.public, own.id))
+    return InvalidArgument(f"another directory has replaced this one as the service {service.name!r}",
+                           path=own.path if own else None, advice=advice)
+
+
+def stranded_writes(catalog: Catalog, service: Service, source: SourceDir) -> Iterator[str]:
+    """Say which directories have stored writes that may have been meant for the service, but that it lacks."""
+    def way_to(name: str, other: SourceDir) -> str:
+        return command("archive", "restore", catalog.repository.public, name, f"restored-{other.id}",
+                       "--branch", other.id)
+
+    for other in service.sources:
+        if other is not source and service.has_gone_on(other) and other not in service.current:
+            yield (f"branch {other} has stored more after it was replaced; {way_to(service.name, other)} restores "
+                   "that")
+    for copy in catalog.services:
+        for other in copy.current if copy.is_unclaimed and copy is not service else ():
+            if (other.restored_from == source.directory_id or other.tablet_ids & source.tablet_ids) \
+                    and other.first_used > source.last_used:
+                yield (f"only its copy {other} has been in use since; if that is the real service, "
+                       f"{way_to(copy.name, other)} restores it")

@@ -1,0 +1,35 @@
+"""What an opening needs of its repository. That package is above logs and tablets, so it is reached by name."""
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol, TypeVar, cast
+
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.wal.options import check_types
+
+if TYPE_CHECKING:
+    from kudu_storage.background.openings import Closable
+    from kudu_storage.fs.roots import ServerRoots
+
+_Store = TypeVar("_Store", bound="Closable")
+
+
+class RepositoryPort(Protocol):
+    """archive/opening.py implements and documents it."""
+
+    def open_restored(self, open_store: Callable[[], _Store], roots: ServerRoots, location: str, key: bytes | None,
+                      timeout_s: float | None) -> _Store: ...
+
+    def introduce(self, log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> None: ...
+
+
+def repository() -> RepositoryPort:
+    return cast("RepositoryPort", importlib.import_module("kudu_storage.archive.opening"))
+
+
+def check_restoring(restore_if_missing: object, archive: object) -> None:
+    """Raise WrongType or InvalidArgument unless the option can take effect."""
+    check_types(restore_if_missing=(restore_if_missing, bool))
+    if restore_if_missing and archive is None:
+        raise InvalidArgument("restore_if_missing has no effect without archive", advice="archive=DIRECTORY or a URL")
