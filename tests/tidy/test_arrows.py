@@ -31,7 +31,7 @@ ARROWS = {
         "scrub": "_native background fs wal tablet replay",
         "local_replica": "_native background fs wal tablet replay",
         "embedded": "_native background table query changes fs wal tablet scrub replay local_replica",
-        "archive": "_native fs wal replay embedded",
+        "archive": "_native background fs wal replay embedded",
         "directories": "_native table query fs wal tablet embedded",
         "rpc": "_native background",
         "keys": "_native fs wal rpc",

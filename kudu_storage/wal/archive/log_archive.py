@@ -232,8 +232,8 @@ class LogArchive(ArchivePort):
                               advice="wait again; archiving goes on")
         if self._has_gap() and (error := self._recorder.gap_error()) is not None:
             raise error
-        if (error := self._replacement) is not None:
-            raise copy.copy(error)
+        if self._replacement is not None:
+            raise copy.copy(self._replacement)
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
         """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""

@@ -2,14 +2,18 @@
 from __future__ import annotations
 
 import itertools
+import re
+import shlex
 import shutil
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from click.testing import CliRunner
 from support.waiting import wait_until
 
 from kudu_storage import Log, Tablet, archive, schema_of
+from kudu_storage.cli.main import root
 
 SCHEMA = schema_of({"id": "int64 key"})
 _OUTPUTS = itertools.count()
@@ -20,6 +24,18 @@ def moment() -> datetime:
     first = datetime.now(UTC)
     wait_until(lambda: datetime.now(UTC) > first, "the clock")
     return datetime.now(UTC)
+
+
+def log_of(store):
+    return store if isinstance(store, Log) else store.log
+
+
+def run_advised(text: str) -> list[str]:
+    """Run the first command in a message as it is printed, and return its words."""
+    words = shlex.split(re.search(r"`(kudu-storage [^`]*)`", text)[1])
+    done = CliRunner().invoke(root, words[1:], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    return words[1:]
 
 
 def flip(path: Path, offset: int | None = None) -> None:

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import os
+
 import pytest
 from support.models.backed_up_service import Service
 
@@ -14,3 +16,10 @@ def own_directory(tmp_path, monkeypatch):
 @pytest.fixture(params=["log", "tablet"])
 def service(request):
     return Service(request.param)
+
+
+@pytest.fixture
+def on_host(monkeypatch):
+    """A function that gives this machine another name."""
+    system = os.uname()
+    return lambda name: monkeypatch.setattr(os, "uname", lambda: os.uname_result((system[0], name, *system[2:])))

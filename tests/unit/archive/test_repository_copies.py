@@ -77,10 +77,10 @@ def test_a_start_without_the_disk_never_ends_the_service(service, event):
     assert "forked" in service.problems()
 
 
-def test_a_restored_copy_that_archives_elsewhere_is_a_fork(service):
+def test_a_restored_copy_that_archives_elsewhere_with_the_same_name_is_a_fork(service):
     service.days(1)
-    service.restored("new")
-    service.at("new").write(2)
+    service.restored("new/shop")
+    service.at("new/shop").write(2)
     assert "forked" in service.problems()
 
 

@@ -157,13 +157,8 @@ def test_writes_between_a_restore_and_its_first_backup_are_not_passed_over(servi
     service.lose()
     service.restored("shop")
     service.write(2)
-    if service.kind == "log":
-        archive.expire("safe", keep=1)
-        assert service.restored() == [1, 2]
-    else:
-        with pytest.raises(MissingOperations, match="has no backup"):
-            service.restored()
-        assert "has no backup" in service.problems()
+    archive.expire("safe", keep=1)
+    assert service.restored() == [1, 2] and not service.problems()
 
 
 @slow
@@ -205,9 +200,7 @@ def test_a_restore_elsewhere_takes_over_on_request(service):
     service.restored("new/shop", take_over=True)
     assert service.restored() == [1]
     service.at("new/shop").write(2)
-    if service.kind == "tablet":
-        with pytest.raises(MissingOperations, match="has no backup"):
-            service.restored()
+    assert service.restored() == [1, 2]
     service.at("new/shop").days(3)
     assert states() == ["ended", "current"] and service.restored() == [1, 2, 3]
 

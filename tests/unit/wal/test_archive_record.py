@@ -95,26 +95,37 @@ def test_a_truncation_without_the_option_voids_the_record(opened):
     assert numbers(f"{TIMELINE}.2") == numbers("log")
 
 
-@pytest.mark.parametrize("location", ["archive", "other"])
-def test_an_emptied_or_another_archive_gets_nothing_until_a_reset(opened, location, caplog):
+@pytest.mark.parametrize("location", ["archive", "link"])
+def test_an_emptied_archive_gets_nothing_until_a_reset(opened, location, caplog):
     shutil.rmtree("archive")
+    os.mkdir("archive")
+    os.symlink("archive", "link")
     with opened(location) as log:
         write(log, 2)
         with pytest.raises(DiskError, match="reset_archive"):
             log.flush_archive()
-        assert error_of(log) and log.gc().segments == 0 and not os.path.exists(location)
+        assert error_of(log) and log.gc().segments == 0 and not os.listdir(location)
         assert "wal-000000003" in caplog.text
         log.reset_archive()
         assert error_of(log) is None and numbers(location) == [1, 2, 3, 4, 5] and log.gc().segments == 4
 
 
-def test_a_moved_archive_is_recognized_and_its_stale_copy_is_not(opened, caplog):
+def test_another_location_is_a_new_archive(opened, caplog):
+    with opened("other") as log:
+        write(log, 2)
+        log.flush_archive()
+        assert error_of(log) is None and numbers("other") == [1, 2, 3, 4, 5] and log.gc().segments == 4
+    assert "from now on, and no longer to" in caplog.text and numbers("archive") == [1, 2, 3]
+
+
+def test_a_moved_archive_is_recognized_and_its_stale_copy_catches_up(opened, caplog):
     shutil.copytree("archive", "moved")
     with opened("moved") as log:
         write(log, 1)
     assert numbers("moved") == [1, 2, 3, 4] and not caplog.text
-    with opened() as log, pytest.raises(DiskError, match=r"not the log's archive, which is .*moved"):
+    with opened() as log:
         log.flush_archive()
+    assert numbers("archive") == [1, 2, 3, 4] and "from now on" in caplog.text
 
 
 def test_lost_segments_are_copied_again_and_expired_ones_are_not(opened):

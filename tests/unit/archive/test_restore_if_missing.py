@@ -1,0 +1,194 @@
+"""The option `restore_if_missing`."""
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import threading
+from dataclasses import replace
+
+import pytest
+from support.models.backed_up_service import SCHEMA, Service, log_of, moment, run_advised
+
+from kudu_storage import AsyncTablet, Log, Tablet, archive, schema_of
+from kudu_storage.archive import opening
+from kudu_storage.errors import DiskError, InvalidArgument, NotFound, WrongType
+
+slow = pytest.mark.slow
+LASTING = {"restore_if_missing": True}
+
+
+@pytest.fixture(autouse=True)
+def repository(own_directory):
+    os.mkdir("safe")
+
+
+def test_a_missing_directory_is_restored(service):
+    service.write(1, **LASTING)
+    service.lose()
+    service.write(2, **LASTING)
+    assert service.numbers() == service.restored() == [1, 2]
+
+
+@slow
+@pytest.mark.parametrize("key", [None, bytes(range(32))], ids=["plain", "encrypted"])
+def test_each_life_has_its_own_times_and_the_old_ones_expire(service, key, on_host, caplog):
+    service, times = replace(service, key=key), []
+    for life in range(4):
+        on_host(f"container-{life}")
+        with service.open(**LASTING) as store:
+            service.add(store, life)
+            times.append(moment())
+        service.lose()
+    assert [service.restored(at=time) for time in times] == [[0], [0, 1], [0, 1, 2], [0, 1, 2, 3]]
+    service.write(4, **LASTING)
+    service.days(5)
+    assert len(archive.expire("safe", keep=1, key=key)[0].kept) == len(archive.list_backups("safe")) == 1
+    assert service.restored() == [*range(6)] and not service.problems() and not caplog.text
+    assert len(service.files("choices/*")) == 1 and not service.files("replaced.*")
+
+
+@slow
+@pytest.mark.parametrize("has_backup", [False, True])
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_service_that_began_without_the_option_is_restored(service, has_backup, is_adopted):
+    service.days(1) if has_backup else service.write(1)
+    service.write(2, **LASTING if is_adopted else {})
+    for number in 3, 4:
+        service.lose()
+        service.write(number, **LASTING)
+    assert service.numbers() == service.restored() == [1, 2, 3, 4] and not service.problems()
+
+
+@slow
+def test_a_service_whose_backups_have_another_name_is_found_by_its_path(service):
+    for number in range(3):
+        service.write(number, **LASTING)
+        service.back_up(name="orders")
+        service.lose()
+    archive.expire("safe", keep=1)
+    assert [branch.name for branch in archive.list_backups("safe")] == ["orders"]
+    assert service.restored(name="orders") == [0, 1, 2]
+
+
+@slow
+def test_all_tables_come_back_with_their_configuration_also_if_they_are_empty():
+    versioned = schema_of({"id": "int64 key", "version": "int64 not null"})
+    with Tablet.open("shop", create=versioned, table_name="a", version_column="version", archive="safe", **LASTING), \
+            Tablet.open("shop", create=SCHEMA, table_name="b", archive="safe", **LASTING) as second:
+        second.insert({"id": 1})
+    shutil.rmtree("shop")
+    with Tablet.open("shop", table_name="a", archive="safe", **LASTING) as first:
+        assert first.version_column == "version"
+    assert Service("tablet").numbers(table_name="b") == [1]
+
+
+@slow
+def test_an_emptied_mount_point_is_restored(service):
+    service.write(1, **LASTING)
+    service.lose()
+    os.makedirs("shop/lost+found")
+    service.write(2, **LASTING)
+    assert service.numbers() == [1, 2]
+
+
+def test_an_archive_that_is_not_there_is_no_empty_start(service):
+    service.write(1, **LASTING)
+    os.rename("safe", "unmounted")
+    service.write(2, **LASTING)     # A directory that exists needs no archive.
+    service.lose()
+    with pytest.raises(NotFound, match="mount its disk"):
+        service.open(**LASTING)
+    assert not os.path.exists("shop")
+
+
+@slow
+def test_an_opening_whose_backup_fails_takes_no_writes_and_is_completed_by_the_next(monkeypatch):
+    def fail(*_, **__):
+        raise DiskError("the store has failed")
+
+    service = Service("tablet")
+    service.write(1, **LASTING)
+    service.lose()
+    with monkeypatch.context() as patch, pytest.raises(DiskError):
+        patch.setattr(opening, "store_backup", fail)
+        service.open(**LASTING)
+    service.write(2, **LASTING)
+    assert service.restored() == [1, 2]
+
+
+@slow
+@pytest.mark.parametrize("shared", [False, True])
+@pytest.mark.real_time
+def test_a_former_owner_says_that_it_was_replaced_and_changes_nothing_of_its_successor(service, shared):
+    old, new = service.at("old/shop"), service.at("new/shop")
+    with old.open(shared=shared, **LASTING) as former:
+        old.add(former, 1)
+        log_of(former).flush_archive()
+        new.write(2, **LASTING)
+        old.add(former, 90)
+        with pytest.raises(InvalidArgument, match=r"replaced by .*new/shop"):
+            log_of(former).flush_archive()
+        assert "replaced" in log_of(former).stats()["archive"]["last_error"]
+    assert "replaced" in old.back_up().warnings[0]
+    new.lose()
+    new.write(3, **LASTING)
+    [report] = archive.check("safe")
+    assert new.numbers() == [1, 2, 3] and not report.problems
+    assert service.at(run_advised(report.warnings[0])[4]).numbers() == [1, 90]
+    with pytest.raises(InvalidArgument, match="has replaced this one") as refused:
+        old.open(**LASTING)
+    run_advised(str(refused.value))
+    old.write(91, **LASTING)
+    assert service.restored() == [1, 90, 91]
+
+
+@slow
+@pytest.mark.real_time
+def test_of_several_workers_one_restores(service):
+    def work(number):
+        service.write(number, shared=True, **LASTING)
+
+    service.write(0, **LASTING)
+    service.lose()
+    workers = [threading.Thread(target=work, args=(number,)) for number in (1, 2, 3)]
+    for worker in workers:
+        worker.start()
+    for worker in workers:
+        worker.join()
+    assert sorted(service.numbers()) == sorted(service.restored()) == [0, 1, 2, 3]
+    assert len(archive.list_backups("safe")) == 2
+
+
+@slow
+def test_a_directory_that_was_created_without_the_option_does_not_end_the_service(service):
+    service.write(1, **LASTING)
+    service.lose()
+    service.write(90)
+    service.write(91, **LASTING)
+    assert "forked" in service.problems()
+
+
+@slow
+def test_the_asyncio_tablet_has_the_option():
+    async def count():
+        async with AsyncTablet.open("shop", archive="safe", **LASTING) as table:
+            return len(await table.scan().to_tuples())
+
+    Service("tablet").write(1)
+    shutil.rmtree("shop")
+    assert asyncio.run(count()) == 1
+
+
+@pytest.mark.parametrize("kind", [Log, Tablet])
+def test_the_option_takes_effect_or_is_refused(kind):
+    for options in {}, {"archive": "safe", "read_only": True}:
+        with pytest.raises(InvalidArgument):
+            kind.open("shop", **LASTING, **options)
+    with pytest.raises(WrongType):
+        kind.open("shop", archive="safe", restore_if_missing="yes")
+    with pytest.raises(NotFound):
+        kind.open("shop", archive="safe", **LASTING)
+    with pytest.raises(InvalidArgument, match="one directory"):
+        Tablet.open("shop", archive="safe", fs_data_dirs="other", **LASTING)
+    assert not os.path.exists("shop")

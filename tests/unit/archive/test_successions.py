@@ -1,0 +1,271 @@
+"""Which directory serves a name: after moves, swaps and copies, and in every order of a few events."""
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from support.models.backed_up_service import Service, log_of, moment, run_advised
+
+from kudu_storage import archive
+from kudu_storage.archive import opening
+from kudu_storage.archive.stored.files import Repository
+from kudu_storage.cli.main import root
+from kudu_storage.errors import DiskError, InvalidArgument, MissingOperations
+
+pytestmark = pytest.mark.slow
+GUIDE = Path(__file__).resolve().parents[3] / "docs/recovery.md"
+
+
+def states():
+    return [(branch.name, branch.state) for branch in archive.list_backups("safe")]
+
+
+@pytest.mark.parametrize("path", ["big/shop", "big/data"])
+def test_a_move_to_another_disk_needs_no_choice(service, path):
+    service.days(1)
+    shutil.copytree("shop", path)
+    service.lose()
+    moved, between = service.at(path), moment()
+    moved.write(2)
+    if path == "big/shop":
+        assert service.restored() == [1, 2] and not service.problems()
+    assert not moved.back_up(name="shop").warnings and states() == [("shop", "ended"), ("shop", "current")]
+    assert (service.restored(), service.restored(at=between), service.problems()) == ([1, 2], [1], "")
+
+
+@pytest.mark.parametrize("made_by", ["restore", "cp"])
+def test_a_new_container_needs_no_choice(service, made_by, on_host):
+    service.days(1)
+    os.rename("shop", "volume")
+    on_host("another")
+    service.restored("shop") if made_by == "restore" else shutil.copytree("volume", "shop")
+    service.write(2)
+    assert service.restored() == [1, 2] and not service.problems()
+
+
+@pytest.mark.parametrize("made_by", ["restore", "cp"])
+@pytest.mark.parametrize("path", ["staging", "other/shop"])
+def test_a_staging_copy_that_is_refreshed_fails_no_check_and_can_be_deleted(service, made_by, path):
+    staging = service.at(path)
+    service.days(1)
+    for number in 2, 3:
+        shutil.rmtree(path, ignore_errors=True)
+        service.restored(path) if made_by == "restore" else shutil.copytree("shop", path)
+        staging.write(90)
+        if path == "staging":
+            assert not service.problems(max_age="1h") and service.restored(name="staging") == staging.numbers()
+        assert not staging.back_up(name="staging").warnings
+        service.days(number)
+        assert not archive.expire("safe", keep=1)[0].problems and not service.problems(max_age="1h")
+    assert service.restored(name="staging") == [1, 2, 90]
+    with pytest.raises(InvalidArgument, match="still archives") as refused:
+        archive.delete("safe", "staging")
+    run_advised(str(refused.value))
+    files, planned = service.files(), archive.delete("safe", "staging", dry_run=True)
+    assert service.files() == files and archive.delete("safe", "staging") == planned and planned.segment_count
+    service.write(4)
+    assert states() == [("shop", "current")] and service.restored() == [1, 2, 3, 4] and not service.problems()
+
+
+def test_a_copy_outlives_the_name_that_it_was_made_from(service):
+    service.days(1)
+    shutil.copytree("shop", "store")
+    service.at("store").days(2)
+    service.lose()
+    archive.delete("safe", "shop")
+    service.at("store").write(3)
+    assert states() == [("store", "current")] and service.restored(name="store") == [1, 2, 3] and not service.problems()
+
+
+def test_a_copy_that_alone_has_gone_on_is_named(service):
+    service.days(1)
+    service.restored("new")
+    service.at("new").write(2)
+    unchecked, checked = archive.check("safe", max_age="1h")
+    assert not checked.problems and service.at(run_advised(checked.warnings[0])[4]).numbers() == [1, 2]
+    service.at("new").lose()
+    run_advised(unchecked.warnings[0])
+    assert [(report.problems, report.warnings) for report in archive.check("safe")] == [((), ())]
+
+
+def test_a_new_store_is_restored_by_its_directory_without_a_backup(service):
+    with service.open() as store:
+        service.add(store, 1)
+        first = moment()
+    for number in 2, 3:
+        service.lose()
+        service.restored("shop", take_over=True)
+        service.write(number)
+    assert (service.restored(), service.restored(at=first), service.problems()) == ([1, 2, 3], [1], "")
+
+
+def test_a_first_backup_that_fails_names_the_command_and_stops_no_archiving(monkeypatch, caplog):
+    def fail(*_, **__):
+        raise DiskError("there is no space for the copy")
+
+    service = Service("tablet")
+    service.days(1)
+    service.lose()
+    service.restored("shop")
+    monkeypatch.setattr(opening, "store_backup", fail)
+    with service.open() as table:
+        service.add(table, 2)
+        table.log.flush_archive()
+    assert "has no backup" in service.problems()
+    run_advised(caplog.text)
+    assert service.restored() == [1, 2]
+
+
+def test_a_repository_without_recorded_successions_is_converted_once(service):
+    service.days(1)
+    with service.open() as store:
+        service.add(store, 2)
+        first = moment()
+    service.lose()
+    service.restored("shop")
+    service.days(3)
+    for path in service.files("choices/*"):
+        path.unlink()
+    for _ in range(2):
+        assert (service.restored(), service.restored(at=first)) == ([1, 2, 3], [1, 2])
+        archive.expire("safe", keep=9)
+        assert len(service.files("choices/*")) == 1
+
+
+def test_expiry_frees_a_store_that_refuses_each_write(service, monkeypatch):
+    def refuse(*_):
+        raise DiskError("the quota is exceeded")
+
+    service.days(1, 2)
+    service.lose()
+    service.restored("shop")
+    service.days(3, 4)
+    segments = service.files("wal-*")
+    with monkeypatch.context() as patch, pytest.raises(DiskError, match="quota"):
+        patch.setattr(Repository, "write", refuse)
+        archive.expire("safe", keep=1)
+    assert len(service.files("records/*")) == 1 and len(service.files("wal-*")) < len(segments)
+    assert service.restored() == [1, 2, 3, 4] and not service.problems()
+    archive.expire("safe", keep=1)
+    assert states() == [("shop", "current")]
+
+
+# -- the guide's cron lines after one fault or slip --------------------------------------------------------------------
+def forget_the_option(service):
+    service.write(2, archive=None)
+
+
+def unmount_the_archive(service):
+    os.rename("safe/archive", "unmounted")
+    service.write(2)
+    os.rename("unmounted", "safe/archive")
+
+
+def name_another_archive(service):
+    service.write(2, archive="elsewhere")
+
+
+def lose_the_newest_segment(service):
+    service.write(2)
+    service.files("wal-*")[-1].unlink()
+
+
+@pytest.mark.parametrize("is_on_its_host", [True, False])
+@pytest.mark.parametrize("event", [forget_the_option, unmount_the_archive, name_another_archive, lose_the_newest_segment])
+def test_the_nightly_commands_fail_until_the_service_archives_again(service, event, is_on_its_host, on_host):
+    def night():
+        lines = re.search(r"```sh\n(kudu-storage archive backup.*?)```", GUIDE.read_text(), re.DOTALL)[1].splitlines()
+        results = []
+        for line in lines:
+            on_host("service" if is_on_its_host or "check" not in line else "another")
+            results.append(CliRunner().invoke(root, shlex.split(line)[1:], catch_exceptions=False))
+        on_host("service")
+        return [result.output for result in results if result.exit_code or result.output]
+
+    service, now = Service(service.kind, location="safe/archive"), archive.access.now
+    on_host("service")
+    service.write(1)
+    assert not night()
+    event(service)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(archive.access, "now", lambda: now() + (600_000_000 << 12))      # ten minutes later
+        assert night()
+    service.write(3)
+    assert not service.problems(latest=True, max_lag="5min") and service.restored() == [1, 2, 3]
+
+
+# -- every order -------------------------------------------------------------------------------------------------------
+class Life:
+    """A service, and what it had at each noted time. Each event leaves it closed."""
+
+    def __init__(self, service):
+        self.service, self.numbers, self.times, self.counter = service, [], [], itertools.count(1)
+        self.may_have_expired = 0
+        self.write()
+        self.back_up()
+
+    def write(self, before=lambda: None):
+        with self.service.open() as store:
+            before()
+            self.numbers = [*self.numbers, next(self.counter)]
+            self.service.add(store, self.numbers[-1])
+            self.times.append((moment(), self.numbers))
+
+    def back_up(self):
+        assert not self.service.back_up().warnings
+
+    def restore(self):
+        self.service.lose()
+        self.service.write(restore_if_missing=True)
+
+    def swap(self):
+        """The service goes on while a restore is inspected, which then takes its place."""
+        numbers = self.numbers
+        self.write(lambda: self.service.restored("inspected"))
+        self.service.lose()
+        os.rename("inspected", "shop")
+        self.numbers = numbers
+        self.write()
+
+    def clone(self):
+        shutil.rmtree("staging", ignore_errors=True)
+        shutil.copytree("shop", "staging")
+        self.service.at("staging").write(-1)
+
+    def truncate(self):
+        self.write()
+        with self.service.open() as store:
+            store.truncate_after(len(self.numbers) - 1) if self.service.kind == "log" else store.delete(self.numbers[-1])
+            self.numbers = self.numbers[:-1]
+            log_of(store).flush_archive()
+        self.write()
+
+    def expire(self):
+        assert not any(report.problems for report in archive.expire("safe", keep=1))
+        self.may_have_expired = len(self.times)
+
+    def check(self):
+        assert self.service.restored() == self.numbers and not self.service.problems()
+        for place, (time, numbers) in enumerate(self.times):
+            try:
+                assert self.service.restored(at=time) == numbers, place
+            except MissingOperations as refusal:
+                assert place < self.may_have_expired and refusal.advice, place
+
+
+EVENTS = ("write", "back_up", "restore", "swap", "clone", "truncate", "expire")
+LENGTH = 3
+
+
+@pytest.mark.parametrize("events", itertools.product(EVENTS, repeat=LENGTH), ids="-".join)
+def test_each_time_has_the_rows_of_the_service_after_any_order_of_events(service, events):
+    life = Life(service)
+    for event in events:
+        getattr(life, event)()
+    life.check()
