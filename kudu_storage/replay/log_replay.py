@@ -30,6 +30,8 @@ from kudu_storage.replay.shown_rows import shown_rows
 from kudu_storage.wal.report import Problem
 
 if TYPE_CHECKING:
+    from kudu_storage._native.cfile.block_cache import BlockCache
+    from kudu_storage.replay.spill import ScratchSpace
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
     from kudu_storage.wal.archive.history.continuation import Archive, Continuation
 
@@ -104,6 +106,7 @@ class ReplayOptions:
         continuation: The log to read in place of the replica's own, which is a backup.
         allow_short_log: Accept that the end of its archive is missing.
         stops_at: Leave out the writes and schema changes from `at` on, instead of hiding their rows.
+        scratch: Takes the rows that outgrow the memory budget. They can be read until it is closed.
     """
 
     at: int | None = None
@@ -115,6 +118,7 @@ class ReplayOptions:
     continuation: Continuation | None = None
     allow_short_log: bool = False
     stops_at: bool = False
+    scratch: ScratchSpace | None = None
 
     def __post_init__(self) -> None:
         if self.include_pending and self.exclude_pending:
@@ -191,15 +195,16 @@ def _replay_once(version: FilesVersion, blocks: BlockManager | None, options: Re
 def _read(log: FoundLog, metadata: ReplicaMetadata, report: ReplayReport, blocks: BlockManager | None,
           options: ReplayOptions) -> ReadReplica | None:
     report.take_log(log.passed_over, log.problems)
-    rowsets = None
+    rowsets, scratch = None, options.scratch
     if blocks is not None:
-        rowsets = _open_rowsets(metadata, blocks, report)
+        rowsets = _open_rowsets(metadata, blocks, report, scratch.cache if scratch else None)
         if rowsets is None:
             return None
     try:
         read = read_replica(log, metadata.superblock, rowsets, report, progress=options.progress,
                             with_blooms=options.include_pending or log.continues_backup,
-                            until=options.at if options.stops_at else None)
+                            until=options.at if options.stops_at else None,
+                            spill=scratch.spill(blocks) if scratch else None)
         if read is None:
             return None
         read.finish(include_pending=options.include_pending
@@ -216,7 +221,8 @@ def _read(log: FoundLog, metadata: ReplicaMetadata, report: ReplayReport, blocks
     return read
 
 
-def _open_rowsets(metadata: ReplicaMetadata, blocks: BlockManager, report: ReplayReport) -> list[DiskRowSet] | None:
+def _open_rowsets(metadata: ReplicaMetadata, blocks: BlockManager, report: ReplayReport, cache: BlockCache | None
+                  ) -> list[DiskRowSet] | None:
     """Open the flushed rowsets. Returns None if they cannot be read, and the report then says why."""
     if metadata.superblock is None:
         if metadata.lacks_superblock_unreported:
@@ -225,7 +231,7 @@ def _open_rowsets(metadata: ReplicaMetadata, blocks: BlockManager, report: Repla
                                            "name the directory that holds tablet-meta, the server's --fs_metadata_dir"))
         return None
     try:
-        return open_rowsets(metadata.superblock, blocks)
+        return open_rowsets(metadata.superblock, blocks, cache)
     except UNREADABLE as error:
         report.problems.append(store_problem(error))
         return None

@@ -6,7 +6,7 @@ I2  Every version of every row is kept. With `at`, later writes and schema chang
     flushed stores already hold some, the tablet gets the snapshot of that time, and its history begins there.
 I3  Its log begins with operation 2, so that no later replay mistakes that log for the whole history.
 I4  What the files do not record gets a default, and `unknown` says so.
-    rebuild.B1, rebuild.B4, rebuild.B5 and rebuild.B6 hold.
+    rebuild.B1, rebuild.B4, rebuild.B5, rebuild.B6 and rebuild.B7 hold.
 """
 from __future__ import annotations
 
@@ -83,10 +83,12 @@ def rebuild_as_new_tablet(files: TabletFiles, out: str | os.PathLike[str], *, bl
         InvalidArgument: `out` holds other files, or another table of that name.
         NoSpace, DiskError: No usable tablet is left in `out`.
     """
-    options = ReplayOptions(at, include_pending, exclude_pending)
-    found = settled_rows(files, *replay_for_new_tablet(files, blocks, options))
-    return write_new_tablet(files, found, out, options, Writing.like(files), table_name=table_name, table_id=table_id,
-                            disk=disk)
+    writing = Writing.like(files)
+    with writing.scratch() as scratch:
+        options = ReplayOptions(at, include_pending, exclude_pending, scratch=scratch)
+        found = settled_rows(files, *replay_for_new_tablet(files, blocks, options))
+        return write_new_tablet(files, found, out, options, writing, table_name=table_name, table_id=table_id,
+                                disk=disk)
 
 
 def replay_for_new_tablet(files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions
@@ -124,12 +126,12 @@ def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathL
     uuid = _server_in(server_roots(out), superblock)
     expected = RowDigest.of(found.tablet.scan())
     if blocks is not None and not any(problem.kind == "lost_tail" for problem in report.problems):
-        check_against_log(files, expected, replace(options, progress=None))
+        check_against_log(files, expected, replace(options, progress=None), writing)
     rows = replace(found.rows, applied=_FIRST, pending=(), transactions={}, table_name=None,
                    extra_config=found.rows.extra_config if has_columns else None)       # It may name a dropped column.
-    done = write_replica(superblock, sole_voter_metadata(uuid, _FIRST.term), uuid, rows, out, blocks=blocks, disk=disk,
+    done = write_replica(superblock, sole_voter_metadata(uuid, _FIRST.term), uuid, rows, out, disk=disk,
                          writing=writing, snapshot=None if cut_at is None else _SnapshotRows(found.tablet, cut_at))
-    verify_rebuilt(done, expected)
+    verify_rebuilt(done, expected, writing)
     default_name = name if table_name is None and recorded is None else None
     return NewTablet(done, name, report.rows, tuple(_unknown(found, default_name, cut_at, has_columns)))
 

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from kudu_storage._native.applying.targets import RowStore, RowStores
+from kudu_storage._native.applying.targets import LiveRows, RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
+from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.opid import OpId
@@ -36,6 +37,7 @@ from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.wal.report import Problem, SegmentReport
 
 if TYPE_CHECKING:
+    from kudu_storage.replay.spill import Spill
     from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
@@ -43,8 +45,8 @@ if TYPE_CHECKING:
 class ReadReplica:
     """A replica after its log was read. Operations with a COMMIT are applied in order; the others wait.
 
-    `rowsets` and `stores` are the flushed rowsets in the superblock's order, or None if the rows come from the log
-    alone.
+    `rowsets` are the flushed rowsets in the superblock's order, or None if the rows come from the log alone. `live`
+    tells which of their rows are live. With a `spill`, their changes are in its copies of them (spill.T1).
     """
 
     superblock: Superblock | None
@@ -52,8 +54,14 @@ class ReadReplica:
     driver: ReplayDriver
     rows: MemRowSet
     rowsets: Sequence[DiskRowSet] | None
-    stores: Sequence[RowStore]
+    live: Sequence[LiveRows]
     report: ReplayReport
+    spill: Spill | None
+
+    @property
+    def rowsets_to_scan(self) -> Sequence[DiskRowSet] | None:
+        """The rowsets that hold all rows and changes that `rows` lacks."""
+        return (self.spill and self.spill.rowsets) or self.rowsets
 
     @property
     def replayer(self) -> Replayer:
@@ -86,7 +94,7 @@ class ReadReplica:
         be open.
         """
         if include_pending and self.replayer.window.pending_count:
-            _note_deaths(self.rowsets or (), self.stores)       # no COMMIT tells where the rows are
+            _note_deaths(self.rowsets or (), self.live)       # no COMMIT tells where the rows are
         self.driver.finish(include_pending=include_pending)
         replayer, tally, report = self.replayer, self.replayer.tally, self.report
         counts = replayer.counts
@@ -106,7 +114,7 @@ class ReadReplica:
         report.has_older_superblock = replayer.named.later_rowset_id >= 0
         report.replaced = counts["replaced"]
         report.row_operations = {n[5:]: counts[n] for n in counts if n.startswith("rows_")}
-        report.memory_bytes = self.rows.memory_bytes + sum(r.memory.memory_bytes for r in self.rowsets or ())
+        report.memory_bytes = self.rows.memory_bytes + sum(r.memory.memory_bytes for r in self.rowsets_to_scan or ())
         report.content_bytes = self.rows.content_bytes
         report.segments, report.segment_ops = _by_sequence(report.segments, report.segment_ops)
         if self.superblock is None:
@@ -116,7 +124,7 @@ class ReadReplica:
 def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence[DiskRowSet] | None,
                  report: ReplayReport, *, with_blooms: bool = False, progress: Progress | None = None,
                  pending_bytes_max: int = PENDING_BYTES_MAX, observe: Observe | None = None,
-                 until: int | None = None) -> ReadReplica | None:
+                 until: int | None = None, spill: Spill | None = None) -> ReadReplica | None:
     """Read a log to its end. Returns None if there is not even an initial schema. Problems go to the report.
 
     Args:
@@ -124,20 +132,23 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
             COMMIT identifies the rowset that has the key.
         pending_bytes_max: The memory limit for waiting operations. Beyond it, they are read again from their segment.
         until: A hybrid time from which writes and schema changes are left out. The rowsets may hold later ones.
+        spill: Takes the stores that outgrow the memory budget. Without it, they all stay in memory.
     """
     schemas = begin_schemas(log.segments, superblock, report.problems)
     if schemas is None:
         return None
-    rows = MemRowSet()
-    rows.add_layout(schemas.layout)
-    stores: list[RowStore] = []
+    rows = MemRowSet()      # A spill has its own, which nothing else may keep in memory after a flush.
+    (spill.rows if spill else rows).add_layout(schemas.layout)
+    stores = []
     if rowsets:
         from kudu_storage.tablet.stores.flushed import store_to_replay  # the replay of a log alone starts without it
 
         stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets]
-    replayer = Replayer(rows, schemas.layout, named_stores(superblock), pending_bytes_max=pending_bytes_max,
-                        stores=None if rowsets is None else RowStores(stores), until=until,
-                        before_search=partial(_note_deaths, rowsets or (), stores))
+    live = [store.live for store in stores]
+    replayer = Replayer(spill.rows if spill else rows, schemas.layout, named_stores(superblock),
+                        pending_bytes_max=pending_bytes_max, until=until,
+                        stores=None if rowsets is None else spill.take_over(rowsets, stores) if spill
+                        else RowStores(stores), before_search=partial(_note_deaths, rowsets or (), live))
     if rowsets is not None:
         # A later change that is marked as flushed shows that the superblock is stale (superblock_age.A3).
         replayer.named.flushed_until = newest_flushed(rowsets)
@@ -145,13 +156,21 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
             replayer.named.backup_index = log.backup_index
     transactions = Transactions({} if superblock is None else superblock.message.txn_metadata,
                                 has_rowsets=rowsets is not None, until=until)
-    read = ReadReplica(superblock, log, ReplayDriver(replayer, schemas, transactions, log, report.problems), rows,
-                       rowsets, stores, report)
+    driver = ReplayDriver(replayer, schemas, transactions, log, report.problems)
+
+    def after_chunk(chunk: BatchChunk) -> None:
+        if observe is not None:
+            observe(chunk)
+        # A log that lacks its beginning must remember the rows that it knows to be deleted (judge.J3).
+        if spill is not None and (rowsets is not None or replayer.starts_at == 1):
+            spill.keep_budget(replayer, schemas.layout)
+
     if log.begins_unread and rowsets is not None:
         replayer.stop()         # Changes after a gap would make some rows newer than the others (L2).
-    for segment in read_log(read.driver, log, progress, observe):
+    for segment in read_log(driver, log, progress, after_chunk):
         report.segments.append(segment.report)
         report.segment_ops.append(segment.ops)
+    read = ReadReplica(superblock, log, driver, spill.rows if spill else rows, rowsets, live, report, spill)
     if rowsets is not None:
         if log.goes_on_unread:
             replayer.stop()     # The rows are shown as of the last operation that was read (L2).
@@ -161,12 +180,12 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
     return read
 
 
-def _note_deaths(rowsets: Sequence[DiskRowSet], stores: Sequence[RowStore]) -> None:
+def _note_deaths(rowsets: Sequence[DiskRowSet], live: Sequence[LiveRows]) -> None:
     """Mark the rows that are deleted in the rowsets' files, which only a search in all stores needs to know."""
-    for rowset, store in zip(rowsets, stores, strict=True):
+    for rowset, rows in zip(rowsets, live, strict=True):
         from kudu_storage.tablet.stores.flushed import note_deaths
 
-        note_deaths(rowset, store.live)
+        note_deaths(rowset, rows)
 
 
 def _check_reaches_rowsets(read: ReadReplica, flushed: int) -> None:

@@ -4,7 +4,7 @@ It serves a replica that has lost its data blocks but whose log goes back to the
 shed orphaned blocks, a long log or many small rowsets.
 
 B1  Only a complete history is written. The first problem that intact, unmodified files cannot have is raised instead; a
-    torn tail, which a crash leaves, is dropped. Nothing is written until everything has been read.
+    torn tail, which a crash leaves, is dropped. No file of the replica is written until everything has been read.
 B2  Every version of every row is kept, so snapshots show the same rows in both replicas.
 B3  The new log begins with a NO_OP that has the id of the last applied operation, because peers compare ids. Operations
     without a COMMIT follow unchanged, since only a leader can decide them. A COMMIT that waits for an earlier
@@ -13,6 +13,7 @@ B4  The new stores' ids exceed all those in the old files, as internals/tablet.C
 B5  A server finds a tablet by its superblock, which is written last, so an earlier crash leaves no tablet.
 B6  The output is read back and compared with a replay of the source, by a hash of the rows. If the log goes back to
     operation 1, it is also compared with a replay of the log alone, which assumes nothing about what was flushed.
+B7  Each replay keeps to the memory budget, however long the log is (spill.py).
 """
 from __future__ import annotations
 
@@ -23,12 +24,10 @@ import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     Contradiction,
@@ -52,13 +51,15 @@ from kudu_storage.fs.named_blocks import required_blocks
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import READY, Superblock, read_superblock, set_schema, write_superblock
 from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import Replay, ReplayOptions, replay_files, run_replay
+from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows, recover_rows
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
+from kudu_storage.replay.spill import ScratchSpace
 from kudu_storage.table.row_digest import RowDigest
 from kudu_storage.tablet.maintenance.compaction import MergeInput, RowSetCompaction, RowSetFiles
 from kudu_storage.tablet.maintenance.rowset_writer import RowFeed, WrittenRowSet, flush_mem_rowset, write_rows
+from kudu_storage.tablet.maintenance.scratch import Scratch
 from kudu_storage.tablet.stores.auto_increment import store_counter
 from kudu_storage.tablet.stores.metadata import record_transactions
 from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
@@ -70,7 +71,6 @@ if TYPE_CHECKING:
     from kudu_storage.wal.archive.history.continuation import Continuation
 
 _NO_OP, _WRITE_OP = 1, 3
-_CACHE_BYTES: Final = 64 * MIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,11 +95,17 @@ class Writing:
         key: The server key of a new file system, or None for no encryption. An existing one must then be encrypted.
         on_rowset: Called with the number of each rowset that is begun.
         on_tablet: Called with the tablet's id before its first file is written.
+        scratch_parent: The directory for temporary files. Defaults to that of scratch_directory().
     """
 
     key: WrappedKey | None
     on_rowset: Callable[[int], None] = lambda _: None
     on_tablet: Callable[[str], None] = lambda _: None
+    scratch_parent: Path | None = None
+
+    def scratch(self) -> contextlib.AbstractContextManager[ScratchSpace]:
+        """Return the space for a replay's rows, which is freed at the end of the block (B7)."""
+        return contextlib.closing(ScratchSpace(self.scratch_parent, self.key))
 
     @classmethod
     def like(cls, files: TabletFiles) -> Writing:
@@ -126,17 +132,18 @@ def rebuild(files: TabletFiles, out: str | os.PathLike[str], *, blocks: BlockMan
         Unsupported: Only a server can decide the outcome of some operation.
         NoSpace, DiskError: No usable replica is left in `out`.
     """
-    source = _Source.open(files, uuid)
-    recovered = recover_rows(files, blocks, BlockCache(_CACHE_BYTES), is_rewritten=True)
-    source.check(recovered)
-    return write_replica(source.superblock, source.consensus_for(recovered), source.uuid, recovered, out, blocks=blocks,
-                         disk=disk, writing=writing or Writing.like(files))
+    source, writing = _Source.open(files, uuid), writing or Writing.like(files)
+    with writing.scratch() as scratch:
+        recovered = recover_rows(files, blocks, scratch.cache, is_rewritten=True, spill=scratch.spill(blocks))
+        source.check(recovered)
+        return write_replica(source.superblock, source.consensus_for(recovered), source.uuid, recovered, out,
+                             disk=disk, writing=writing)
 
 
 def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uuid: str, recovered: RecoveredRows,
-                  out: str | os.PathLike[str], *, blocks: BlockManager | None, disk: Disk | None,
-                  writing: Writing, snapshot: RowFeed | None = None) -> Rebuilt:
-    """Write recovered rows as a replica of server `uuid`. `superblock` lists the rowsets that are read from `blocks`.
+                  out: str | os.PathLike[str], *, disk: Disk | None, writing: Writing, snapshot: RowFeed | None = None
+                  ) -> Rebuilt:
+    """Write rows that were recovered with a spill as a replica of server `uuid`.
 
     With `snapshot`, its rows are written instead of those of `recovered`.
     """
@@ -144,7 +151,7 @@ def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uui
     roots = _roots(out, tablet_id, uuid, writing.key, disk)
     writing.on_tablet(tablet_id)
     with contextlib.closing(_writable_blocks(roots, disk)) as new_blocks, _undone_on_failure(roots, tablet_id):
-        rowsets, rowset_blocks = _write_rowsets(superblock, recovered, blocks, new_blocks, writing, snapshot)
+        rowsets, rowset_blocks = _write_rowsets(superblock, recovered, new_blocks, writing, snapshot)
         write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, consensus, disk=disk)
         first = _begin_log(roots, tablet_id, recovered, disk)
         try:
@@ -167,19 +174,22 @@ def rebuild_checked(files: TabletFiles, out: str | os.PathLike[str], expected: R
                     blocks: BlockManager | None = None, uuid: str | None = None,
                     writing: Writing | None = None) -> Rebuilt:
     """Run rebuild(), then verify that the output has the rows of the source's replay."""
+    writing = writing or Writing.like(files)
     if blocks is not None:
-        check_against_log(files, expected, ReplayOptions())
+        check_against_log(files, expected, ReplayOptions(), writing)
     done = rebuild(files, out, blocks=blocks, uuid=uuid, writing=writing)
-    verify_rebuilt(done, expected)
+    verify_rebuilt(done, expected, writing)
     return done
 
 
-def check_against_log(files: TabletFiles, expected: RowDigest, options: ReplayOptions) -> None:
+def check_against_log(files: TabletFiles, expected: RowDigest, options: ReplayOptions, writing: Writing) -> None:
     """Raise Contradiction if the log has all operations, and gives other rows by itself (B6)."""
     if not starts_at_first_operation(files, options.continuation):
         return
-    alone = run_replay(files, None, replace(options, with_checksum=False))[0]
-    if all(p.kind == "flushed_rowsets" for p in alone.report.problems) and (found := digest_of(alone)) != expected:
+    with writing.scratch() as scratch:
+        alone = run_replay(files, None, replace(options, with_checksum=False, scratch=scratch))[0]
+        found = digest_of(alone) if all(p.kind == "flushed_rowsets" for p in alone.report.problems) else expected
+    if found != expected:
         raise Contradiction(f"the flushed stores and the log give {expected}, but the log alone gives {found}",
                             path=str(files.wal_dir),
                             advice="--log-only, since the log goes back to operation 1; if the tablet is in use, "
@@ -194,16 +204,17 @@ def starts_at_first_operation(files: TabletFiles, continuation: Continuation | N
     return False
 
 
-def verify_rebuilt(done: Rebuilt, expected: RowDigest) -> None:
+def verify_rebuilt(done: Rebuilt, expected: RowDigest, writing: Writing) -> None:
     """Read a new replica back. If it is corrupt or has other rows, remove it and raise InternalError."""
-    if (trouble := _trouble_with(done, expected)) is not None:
+    if (trouble := _trouble_with(done, expected, writing)) is not None:
         remove_rebuilt(done.path, done.tablet_id)
         raise InternalError(f"the rebuilt replica {trouble}", path=done.path)
 
 
-def _trouble_with(done: Rebuilt, expected: RowDigest) -> str | None:
-    with contextlib.closing(open_block_manager([done.path], read_only=True)) as new_blocks:
-        there = replay_files(find_tablet(Path(done.path), done.tablet_id), blocks=new_blocks, with_checksum=False)
+def _trouble_with(done: Rebuilt, expected: RowDigest, writing: Writing) -> str | None:
+    with contextlib.closing(open_block_manager([done.path], read_only=True)) as blocks, writing.scratch() as scratch:
+        there = run_replay(find_tablet(Path(done.path), done.tablet_id), blocks,
+                           ReplayOptions(with_checksum=False, scratch=scratch))[0]
         if there.report.problems:
             return f"cannot be read back: {there.report.problems[0]}"
         try:
@@ -353,8 +364,8 @@ def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
-def _write_rowsets(source: Superblock, recovered: RecoveredRows, old: BlockManager | None, new: BlockManager,
-                   writing: Writing, snapshot: RowFeed | None) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
+def _write_rowsets(source: Superblock, recovered: RecoveredRows, new: BlockManager, writing: Writing,
+                   snapshot: RowFeed | None) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
     """Rewrite each rowset with the deltas from its files and the log, then write the in-memory rows (B2)."""
     first_id, counts = _first_rowset_id(source, recovered), itertools.count()
 
@@ -363,22 +374,19 @@ def _write_rowsets(source: Superblock, recovered: RecoveredRows, old: BlockManag
         return first_id + count
 
     written: list[WrittenRowSet] = []
-    with new.transaction() as transaction:
+    with new.transaction() as transaction, contextlib.closing(Scratch(new, new.create_group())) as scratch:
         if snapshot is not None:
             return write_rows(snapshot, recovered.layout.schema, transaction, take_id), transaction.commit()
-        for rowset in recovered.rowsets:
-            assert old is not None
-            with contextlib.closing(RowSetFiles(old, _message_of(source, rowset.id))) as files:
+        assert recovered.spill is not None
+        for rowset in recovered.spill.rowsets:
+            with contextlib.closing(RowSetFiles(recovered.spill.blocks, rowset.message)) as files:
                 compaction = RowSetCompaction([MergeInput(files, rowset.memory)], recovered.layout,
-                                              Snapshot.everything())
+                                              Snapshot.everything(), scratch=scratch)
                 written += compaction.write(transaction, take_id)
         recovered.rows.freeze()
-        written += flush_mem_rowset(recovered.rows, recovered.layout, Snapshot.everything(), transaction, take_id)
+        written += flush_mem_rowset(recovered.rows, recovered.layout, Snapshot.everything(), transaction, take_id,
+                                    scratch=scratch)
         return written, transaction.commit()
-
-
-def _message_of(source: Superblock, rowset_id: int) -> pb.RowSetDataPB:
-    return next(r for r in source.message.rowsets if r.id == rowset_id)
 
 
 def _first_rowset_id(source: Superblock, recovered: RecoveredRows) -> int:

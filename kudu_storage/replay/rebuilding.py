@@ -38,6 +38,7 @@ from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, rem
 from kudu_storage.replay.recovered_rows import settled_rows
 from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
+from kudu_storage.replay.spill import ScratchSpace
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.lineage import read_truncations
@@ -143,22 +144,23 @@ class Rebuilding:
         if (log := self._as_log(files, options)) is not None:
             self._has_log = True
             return log
-        tries = Attempts(files.wal_dir)
+        tries, writing = Attempts(files.wal_dir), self._writing(files, options)
         while True:
             before = FilesVersion.of(files), end_of_log(files)
-            result, read = self._replay(files, blocks, options)
-            try:
-                done = self._write(files, result, read, options)
-            except (*UNREADABLE, InternalError, ViewOutdated):
-                if result.report.problems or before == (FilesVersion.of(files), end_of_log(files)):
+            with writing.scratch() as scratch:
+                result, read = self._replay(files, blocks, replace(options, scratch=scratch))
+                try:
+                    done = self._write(files, result, read, options, writing, scratch)
+                except (*UNREADABLE, InternalError, ViewOutdated):
+                    if result.report.problems or before == (FilesVersion.of(files), end_of_log(files)):
+                        on_replay(result)
+                        raise
+                else:
+                    self._tablet_ids.append(done.tablet_id or "")
                     on_replay(result)
-                    raise
-                del result, read        # A compaction has deleted blocks, or the second reading has found more writes.
-                tries.pause()
-            else:
-                self._tablet_ids.append(done.tablet_id or "")
-                on_replay(result)
-                return done
+                    return done
+            del result, read        # A compaction has deleted blocks, or the second reading has found more writes.
+            tries.pause()
 
     def undo(self) -> None:
         """Remove the tablets that one() has written, so that no program starts with only some of its tables."""
@@ -205,12 +207,11 @@ class Rebuilding:
             raise MissingOperations(error.detail, path=str(files.wal_dir),
                                     advice="a later time, or an earlier backup with its archive") from error
 
-    def _write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions
-               ) -> RebuildResult:
-        report, writing = result.report, self._writing(files, options)
-        consumer_notes = _consumer_notes(files, options)
+    def _write(self, files: TabletFiles, result: Replay, read: ReadReplica | None, options: ReplayOptions,
+               writing: Writing, scratch: ScratchSpace) -> RebuildResult:
+        report, consumer_notes = result.report, _consumer_notes(files, options)
         if not self._is_new(files):
-            return self._as_itself(files, result, writing, consumer_notes)
+            return self._as_itself(files, result, writing, scratch, consumer_notes)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
         if found.superblock is None and found.rows.extra_config is None and self.default_config is not None:
@@ -233,7 +234,8 @@ class Rebuilding:
             archived = key_for_reading(os.path.dirname(options.continuation.files[-1].path))
             key = archived and archived.wrapped
         return Writing(self.new_keys.generate() if self.new_keys and key else key,
-                       lambda number: self.progress(RebuildProgress("writing", number, 0)), self.output.note_tablet)
+                       lambda number: self.progress(RebuildProgress("writing", number, 0)), self.output.note_tablet,
+                       self.output.scratch)
 
     def _require_time(self, report: ReplayReport, files: TabletFiles) -> None:
         outside = report.time_note()
@@ -241,12 +243,14 @@ class Rebuilding:
             advice = "if no segment is missing, --allow-short-log rebuilds it as of its last operation"
             raise MissingOperations(outside, path=str(files.wal_dir), advice=advice if report.ends_before_at else None)
 
-    def _as_itself(self, files: TabletFiles, result: Replay, writing: Writing, notes: Sequence[str]) -> RebuildResult:
+    def _as_itself(self, files: TabletFiles, result: Replay, writing: Writing, scratch: ScratchSpace,
+                   notes: Sequence[str]) -> RebuildResult:
         report = result.report
         _require_no_problem(report, files)
         assert result.tablet is not None
         expected = digest_of(result)
         blocks, result.tablet = result.tablet.block_manager, None       # Its memory goes before the second replay.
+        scratch.close()
         done = rebuild_checked(files, self.output.root, expected, blocks=blocks, uuid=self.uuid, writing=writing)
         done = replace(done, path=self.output.path)
         after = f" and {done.pending} pending operations" if done.pending else ""

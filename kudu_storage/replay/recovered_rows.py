@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
     from kudu_storage.protos import pb
     from kudu_storage.replay.log_replay import Replay
+    from kudu_storage.replay.spill import Spill
 
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
 # Each operation that waits is needed, and its log's queue was bounded.
@@ -59,7 +60,7 @@ class RecoveredRows:
     """Recovered rows that will be written to.
 
     `rows` has the inserts that the rowsets lack. `rowsets` are in the superblock's order, with their unflushed changes
-    in their `memory`.
+    in their `memory`. With a `spill`, which only a rebuild has, its rowsets take their place (spill.T1).
     """
 
     rows: MemRowSet
@@ -85,6 +86,7 @@ class RecoveredRows:
     # What ALTERs have set, if the log has some that the superblock lacks.
     table_name: str | None = None
     extra_config: pb.TableExtraConfigPB | None = None
+    spill: Spill | None = None
 
 
 @struct(frozen=True)
@@ -117,11 +119,11 @@ class SettledRows:
 
 def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCache,
                  observe: Observe | None = None, *, pending_bytes_max: int = _PENDING_BYTES_MAX,
-                 is_rewritten: bool = False) -> RecoveredRows:
+                 is_rewritten: bool = False, spill: Spill | None = None) -> RecoveredRows:
     """Rebuild a tablet's rows from its rowsets and the rest of its log, so that writing can continue.
 
     Beyond `pending_bytes_max`, pending operations other than ALTERs come without their requests. Only rows that are
-    rewritten as a whole may come from a superblock that is older than the log.
+    rewritten as a whole may come from a superblock that is older than the log, or have a `spill`.
 
     Raises the error of the first problem that intact, unmodified files cannot have, and Unsupported if a multi-row
     transaction is unfinished.
@@ -131,7 +133,7 @@ def recover_rows(files: TabletFiles, blocks: BlockManager | None, cache: BlockCa
     with find_log(files.log_dir) as log:
         report.take_log(log.passed_over, log.problems)
         read = read_replica(log, metadata.superblock, _open_rowsets(metadata.superblock, blocks, cache), report,
-                            pending_bytes_max=pending_bytes_max, observe=observe)
+                            pending_bytes_max=pending_bytes_max, observe=observe, spill=spill)
         if read is not None:
             check_completeness(read)
     read = _sound(read, report, files)
@@ -197,7 +199,7 @@ def _recovered(read: ReadReplica, report: ReplayReport, layout: RowLayout) -> Re
         replayer.named.highest_memrowset_id, replayer.named.highest_rowset_id,
         tuple(replayer.named.delta_store_ids), report, read.clean_timestamp, replayer.auto_counter,
         replayer.has_lost_commits, read.driver.transactions.unrecorded(),
-        schemas.table_name if is_altered else None, schemas.extra_config if is_altered else None)
+        schemas.table_name if is_altered else None, schemas.extra_config if is_altered else None, read.spill)
 
 
 def rows_to_read(files: TabletFiles, metadata: ReplicaMetadata, blocks: BlockManager, cache: BlockCache, *,

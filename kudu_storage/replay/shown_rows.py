@@ -43,7 +43,8 @@ def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | Non
     if lacks_an_alter(read):
         visible_below = 0
     if read.rowsets is None or read.superblock is None:
-        return ReplayedTablet(files.tablet_id, read.rows, read.schemas.layout, at=at, visible_below=visible_below)
+        return ReplayedTablet(files.tablet_id, read.rows, read.schemas.layout, at=at, visible_below=visible_below,
+                              rowsets=read.rowsets_to_scan)
     if read.replayer.problem is not None:           # The rowsets may hold operations from after the problem (S2).
         bound = read.replayer.applied_timestamp + 1 if read.replayer.applied_timestamp else 0
         visible_below = bound if visible_below is None else min(bound, visible_below)
@@ -69,7 +70,7 @@ def _with_rowsets(read: ReadReplica, superblock: Superblock, rowsets: Sequence[D
         until_micros=_last_collected_micros(files, tally.first_timestamp),
         highest_rowset_id=read.replayer.named.highest_rowset_id)
     return ReplayedTablet(files.tablet_id, read.rows, layout_at_end(read), at=at, visible_below=visible_below,
-                          rowsets=rowsets, blocks=blocks, history=read.report.history, version=version)
+                          rowsets=read.rowsets_to_scan, blocks=blocks, history=read.report.history, version=version)
 
 
 def _last_collected_micros(files: TabletFiles, first_timestamp: int) -> int:

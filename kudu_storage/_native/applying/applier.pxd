@@ -18,6 +18,8 @@ replayed, and writes that a leader sent all go this way.
      The writes to one row have rising timestamps; the writes to one rowset do not.
  A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
      unknown if operations before the log are missing (judge.J3).
+ A9  A replay may have written its earlier MemRowSets to rowsets that no COMMIT knows (`spilled`). A row that is sought in the
+     MemRowSet, and is not live there, is sought in those, and counts as one of the MemRowSet.
 """
 
 # What apply_write() returns.
@@ -112,6 +114,10 @@ cdef class Applier:
     cdef OperationCounts operations
     cdef readonly int64_t auto_counter      # the highest id of the auto-incrementing column that any write has shown
     cdef Trouble trouble            # of the last write that could not be applied
+    # A9:
+    cdef RowStores spilled
+    cdef KeysAhead spilled_ahead    # numbered as `ahead` is
+    cdef int64_t spilled_number     # of the row in hand, in `spilled_ahead`; -1: it was not looked for
 
     cdef int apply_write(self, const WriteOperation* write) except APPLY_RAISED nogil
     # From now on rows are of this layout.

@@ -14,6 +14,7 @@ cdef enum Place:
     PLACE_ROWS = 1              # in the MemRowSet
     PLACE_FROZEN = 2            # in the one that is being flushed
     PLACE_STORE = 3             # on disk
+    PLACE_SPILLED = 4           # on disk, in place of the MemRowSet (A9)
 
 cdef struct Found:
     Place place
@@ -30,6 +31,7 @@ cdef class Applier:
         self.scratch = RowScratch()
         self.commit = CommitWriter(failures_max)
         self.ahead = KeysAhead()
+        self.spilled, self.spilled_ahead = RowStores(), KeysAhead()
         self.absent = ROW_DEAD
         self.use_layout(layout)
         self.place(rows, store_id)
@@ -109,6 +111,7 @@ cdef class Applier:
         if write.has_commit:
             return _apply_committed(self, write)
         self.commit.begin()
+        self.spilled_number = -1
         status = _apply_open(self, write)
         return APPLY_MEMORY if status == APPLIED and self.commit.has_no_memory() else status
 
@@ -169,6 +172,7 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
     cdef int64_t ahead = write.first_ahead + number if write.first_ahead >= 0 else -1
     cdef bint is_of_later_rowset = False, is_spared = False
     cdef bint is_by_key = follows_backup(self.named, write.index, write.timestamp)
+    self.spilled_number = ahead
     if said.outcome == OUTCOME_FAILED:
         self.totals.failed += 1
         return APPLIED
@@ -212,7 +216,7 @@ cdef inline int _apply_committed_row(Applier self, const WriteOperation* write, 
         self.rows.find(row, &found.position)
         found.state = self.rows.state_at(&found.position)
         found.place = PLACE_ROWS
-        if found.state != STATE_LIVE:
+        if found.state != STATE_LIVE and not (self.spilled.count and _find_spilled(self, row, &found)):
             known = self.absent if found.state == STATE_ABSENT else ROW_DEAD
     verdict = judge_row(row.op, said.outcome, known, sets_changeable(self.info, row),
                         row.set_count == self.info.column_count - self.info.key_count and not row.immutable_set,
@@ -238,6 +242,20 @@ cdef int _find_by_key(Applier self, const DecodedRow* row, int64_t ahead, Found*
         ahead = -1
     _find_row(self, row, ahead, found)
     return 0
+
+
+cdef bint _find_spilled(Applier self, const DecodedRow* row, Found* found) except -1 nogil:
+    """Return whether the row in hand is live in a spilled rowset, and set its place if so (A9)."""
+    cdef const KeyPlace* place = self.spilled_ahead.place(self.spilled_number) if self.spilled_number >= 0 else NULL
+    found.store = NULL
+    if place != NULL:
+        found.store, found.row = place.store, place.row
+    elif self.spilled.spans(row.key, row.key_size):
+        self.spilled.find(row.key, row.key_size, city_hash64(row.key, row.key_size), True, &found.store, &found.row)
+    if found.store == NULL or (<RowStore> found.store.store).live.is_dead(found.row):
+        return False
+    found.place = PLACE_SPILLED
+    return True
 
 
 cdef bint _find_of_unlisted(Applier self, const DecodedRow* row, int64_t rowset_id, int64_t ahead,
@@ -433,7 +451,7 @@ cdef inline int _find_row(Applier self, const DecodedRow* row, int64_t ahead, Fo
         if self.frozen.state_at(&found.frozen_position) == STATE_LIVE:
             found.place = PLACE_FROZEN
             return APPLIED
-    if not self.stores.spans(row.key, row.key_size):
+    if (self.spilled.count and _find_spilled(self, row, found)) or not self.stores.spans(row.key, row.key_size):
         return APPLIED
     self.sought += 1
     place = self.ahead.place(ahead) if ahead >= 0 else NULL

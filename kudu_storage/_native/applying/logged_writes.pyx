@@ -74,7 +74,8 @@ cdef class LoggedWrites:
         cdef RowResult said
         cdef int64_t counter
         cdef bint is_by_key = follows_backup(self.applier.named, write.index, write.timestamp)
-        if not is_by_key and not self._changes_rowsets(write.results):
+        cdef bint has_spilled = self.applier.spilled.count > 0
+        if not is_by_key and not has_spilled and not self._changes_rowsets(write.results):
             return True
         if not parse_write(request, &parsed) or not _take(self, &parsed, write):
             return False
@@ -92,6 +93,13 @@ cdef class LoggedWrites:
                 self.applier.ahead.add_none()
             else:
                 self.applier.ahead.add(self.applier.named_places[said.rowset], row.key, row.key_size, row.key_prefix)
+            if not has_spilled:
+                continue
+            if row.fault == ROW_VALID and (is_by_key or self.applier.is_log_alone or said.rowset < 0) \
+                    and self.applier.spilled.spans(row.key, row.key_size):
+                self.applier.spilled_ahead.add(NULL, row.key, row.key_size, row.key_prefix)
+            else:
+                self.applier.spilled_ahead.add_none()
         return True
 
     cdef bint _changes_rowsets(self, Slice results) noexcept nogil:

@@ -114,7 +114,14 @@ class ReadableBlock:
         self.close()
 
 
-class BlockManager(Protocol):
+class BlockOpener(Protocol):
+    """What the reader of a rowset needs of a block store."""
+
+    def open_block(self, block_id: int) -> ReadableBlock:
+        """Open a block for reading. Raises NoSuchBlock or DirectoryFailed."""
+
+
+class BlockManager(BlockOpener, Protocol):
     """A block store. Open one with `open_block_manager`."""
 
     @property
@@ -141,9 +148,6 @@ class BlockManager(Protocol):
 
     def transaction(self, group: Sequence[str] | None = None) -> BlockTransaction:
         """Start a set of blocks that are committed or dropped together."""
-
-    def open_block(self, block_id: int) -> ReadableBlock:
-        """Open a block for reading. Raises NoSuchBlock or DirectoryFailed."""
 
     def delete_blocks(self, block_ids: Iterable[int]) -> tuple[int, ...]:
         """Permanently delete blocks (B3), and return the ids that existed.

@@ -193,6 +193,17 @@ cdef class Replayer:
             return EVENT_DONE
         return self.resume()
 
+    def use_stores(self, MemRowSet rows not None, RowStores stores not None, RowStores spilled not None):
+        """Between chunks: continue with these stores, after some were written to disk (applier.A9). `stores` are of the same
+        rowsets as before."""
+        if self.chunk is not None or self.window.first_pending < self.window.ready_end:
+            raise InternalError("use_stores() was called while operations were ready to be applied")
+        self.applier.ahead.clear()
+        self.applier.spilled_ahead.clear()
+        self.applier.place(rows, 0, stores=stores)
+        self.applier.follow(self.named, self.applier.is_log_alone)
+        self.applier.spilled = spilled
+
     def add_projection(self, Projection projection not None):
         """Reply to CLIENT_SCHEMA."""
         self.writes.add_schema(self.event_raw, projection)
@@ -548,7 +559,7 @@ cdef int _apply_ready(Replayer self) except -1 nogil:
     cdef int status
     _know_absent(self)
     while self.window.first_pending < self.window.ready_end:
-        if self.applier.stores.count and self.window.first_pending >= self.sought_end:
+        if (self.applier.stores.count or self.applier.spilled.count) and self.window.first_pending >= self.sought_end:
             _seek_ahead(self)
         status = _apply(self, slot_of(self.window, self.window.first_pending), self.window.first_pending)
         if status != EVENT_DONE:
@@ -568,6 +579,7 @@ cdef int _seek_ahead(Replayer self) except -1 nogil:
     cdef PendingOp* op
     cdef WriteOperation write
     self.applier.ahead.clear()
+    self.applier.spilled_ahead.clear()
     self.sought_end = self.window.first_pending
     while self.sought_end < self.window.ready_end and self.applier.ahead.count() < ROWS_AHEAD_MAX:
         op = slot_of(self.window, self.sought_end)
@@ -580,6 +592,7 @@ cdef int _seek_ahead(Replayer self) except -1 nogil:
             op.first_ahead = write.first_ahead
         self.sought_end += 1
     self.applier.ahead.seek(self.applier.stores)
+    self.applier.spilled_ahead.seek(self.applier.spilled)
     return 0
 
 

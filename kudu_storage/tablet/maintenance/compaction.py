@@ -25,7 +25,8 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument
-from kudu_storage.fs.blocks import BlockManager, BlockTransaction
+from kudu_storage.fs.blocks import BlockTransaction
+from kudu_storage.fs.blocks.manager import BlockOpener
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
@@ -51,7 +52,7 @@ from kudu_storage.tablet.stores.metadata import RowSetEdit, SuperblockChange
 class RowSetFiles:
     """The files of one recorded rowset, opened on first use. Not thread-safe."""
 
-    def __init__(self, blocks: BlockManager, message: pb.RowSetDataPB, *, cache: BlockCache | None = None) -> None:
+    def __init__(self, blocks: BlockOpener, message: pb.RowSetDataPB, *, cache: BlockCache | None = None) -> None:
         self.message = message
         self._blocks = blocks
         self._cache = cache

@@ -39,7 +39,7 @@ from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
 if TYPE_CHECKING:
     from kudu_storage._native.cfile.block_cache import BlockCache
-    from kudu_storage.fs.blocks.manager import BlockManager
+    from kudu_storage.fs.blocks.manager import BlockOpener
 
 BATCH_ROWS = 8192
 # A batch grows from few rows to as many as hold so many bytes of byte strings: cells may be 64 MiB, a column's 2 GiB.
@@ -66,7 +66,7 @@ class DiskRowSet:
         flushing: An older DeltaMemStore that is being written as a REDO file and accepts no more changes, or None.
     """
 
-    def __init__(self, message: Any, blocks: BlockManager, schema: Schema, cache: BlockCache | None,
+    def __init__(self, message: Any, blocks: BlockOpener, schema: Schema, cache: BlockCache | None,
                  before: DiskRowSet | None = None, memory: DeltaMemStore | None = None,
                  flushing: DeltaMemStore | None = None) -> None:
         self.message = message
@@ -92,7 +92,7 @@ class DiskRowSet:
         self._forget_unnamed()
 
     @classmethod
-    def open(cls, message: Any, blocks: BlockManager, schema: Schema, *, cache: BlockCache | None = None) -> DiskRowSet:
+    def open(cls, message: Any, blocks: BlockOpener, schema: Schema, *, cache: BlockCache | None = None) -> DiskRowSet:
         """Open the rowset that a kudu.tablet.RowSetDataPB describes.
 
         Args:
@@ -105,7 +105,7 @@ class DiskRowSet:
         return cls(message, blocks, schema, cache)
 
     def successor(self, message: Any, *, memory: DeltaMemStore | None = None, flushing: DeltaMemStore | None = None,
-                  schema: Schema | None = None) -> DiskRowSet:
+                  schema: Schema | None = None, blocks: BlockOpener | None = None) -> DiskRowSet:
         """Return the same rows under a new superblock entry, during or after a flush or compaction of the deltas.
 
         Files in both entries stay open and are shared. This object is unchanged, for the scans that hold it.
@@ -113,8 +113,9 @@ class DiskRowSet:
         Args:
             memory: The new object's DeltaMemStore. Defaults to this one's.
             flushing: A store that accepts no more changes and is not yet in the message's files.
+            blocks: What opens the message's blocks, if that changes.
         """
-        return DiskRowSet(message, self._blocks, schema or self._schema, self._cache, self,
+        return DiskRowSet(message, blocks or self._blocks, schema or self._schema, self._cache, self,
                           self.memory if memory is None else memory, flushing)
 
     # -- files ---------------------------------------------------------------------------------------------------------
