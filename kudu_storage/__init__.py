@@ -20,7 +20,7 @@ _LAZY = {
     "LogCache": "_native.wal.cache", "RetentionPolicy": "wal.retention", "Schema": "schema.schema",
     "TableProtocol": "table.protocols", "Tablet": "embedded.tablet", "Tls": "rpc.certificate_files",
     "backup_directory": "embedded.backup.directory", "rebuild": "replay.rebuild_api",
-    "repair": "embedded.repair.api", "schema_builder": "schema.builder", "schema_of": "table.schemas",
+    "repair": "archive.repairing", "schema_builder": "schema.builder", "schema_of": "table.schemas",
 }
 
 former_names.keep_importable(__name__)

@@ -3,10 +3,10 @@ from kudu_storage import changes as changes
 from kudu_storage import client as client
 from kudu_storage import errors as errors
 from kudu_storage._native.wal.cache import LogCache
+from kudu_storage.archive.repairing import repair
 from kudu_storage.common.version import __version__
 from kudu_storage.embedded.aio import AsyncTablet
 from kudu_storage.embedded.backup.directory import backup_directory
-from kudu_storage.embedded.repair.api import repair
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.replay.rebuild_api import rebuild
 from kudu_storage.rpc.certificate_files import Tls

@@ -292,7 +292,7 @@ class SchemaUntrusted(CorruptionError):
 
 
 class LossNotAccepted(CorruptionError):
-    """A repair cannot recover all data, and was not told to go on without it. `losses` says what it would give up."""
+    """A repair or a restore may lose data, and was not told to go on without it. `losses` says what would be lost."""
 
     kind = "loss_not_accepted"
     fields = (*KuduStorageError.fields, "losses")

@@ -58,11 +58,16 @@ def opened(location: AnyPath, key: Key, old_keys: Sequence[bytes] = ()) -> Itera
             raise disk_error("cannot access a file", error, error.filename) from error
 
 
+def key_directory(record: Record, scratch: Path) -> Path:
+    """Return where key_of() stores a backup's key. Its encrypted segments can be read there."""
+    return scratch / f"key-{record.id}"
+
+
 def key_of(record: Record, scratch: Path) -> DirectoryKey | None:
     """Unwrap a backup's server key with those that are offered. Raises MissingKey or WrongKey."""
     if record.key is None:
         return None
-    (directory := scratch / f"key-{record.id}").mkdir(exist_ok=True)
+    (directory := key_directory(record, scratch)).mkdir(exist_ok=True)
     store_log_key(str(directory), record.key, Disk())
     try:
         return unlock([directory / LOG_INSTANCE], None)

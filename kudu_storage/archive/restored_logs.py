@@ -4,7 +4,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -15,7 +15,14 @@ from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text, to_datetime
-from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment, NotFound
+from kudu_storage.errors import (
+    CorruptionError,
+    InvalidArgument,
+    LossNotAccepted,
+    MissingOperations,
+    MissingSegment,
+    NotFound,
+)
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import WALS, TabletFiles, find_tablets
@@ -40,6 +47,7 @@ class RestoreOptions:
     """The arguments of restore().
 
     The result must reach the end of `passed_over`, which is a corrupt backup. With `replaces`, it becomes the service.
+    `surviving_loss` says why what is left of the original is not used.
     """
 
     at: int | None = None
@@ -51,6 +59,8 @@ class RestoreOptions:
     progress: Callable[[RebuildProgress], None] = lambda _: None
     passed_over: Record | None = None
     replaces: bool = False
+    accept_loss: bool = True
+    surviving_loss: str | None = None
 
 
 class _SourceArchive(Archive):
@@ -89,6 +99,7 @@ class RestoredLogs:
 
     Attributes:
         are_all: After rebuild(), whether no table was left out on request.
+        losses: The warnings that tell of acknowledged writes which the result may lack.
     """
 
     def __init__(self, catalog: Catalog, source: SourceDir, record: Record | None, rebuilding: Rebuilding,
@@ -100,9 +111,32 @@ class RestoredLogs:
         self._surviving = {files.tablet_id: files for files in find_tablets(options.surviving)} \
             if options.surviving is not None and is_dir(options.surviving / WALS) else {}
         self.warnings: list[str] = []
+        self.losses: list[str] = []
         self.are_all = True
 
     def rebuild(self) -> list[RebuildResult]:
+        """Raises LossNotAccepted before any replay, unless only the replay shows the loss."""
+        if (loss := self._options.surviving_loss) is not None:
+            self._warn_of_tail(f"{loss}, so any writes that were not archived are missing")
+        results = self._rebuild()
+        self._require_accepted()
+        return results
+
+    def _warn_of_loss(self, text: str) -> None:
+        self.warnings.append(text)
+        self.losses.append(text)
+
+    def _warn_of_tail(self, text: str) -> None:
+        """The writes after the archive's end are no loss to a time that the log is known to reach."""
+        is_later = self._options.at is not None and not self._options.allow_short_log
+        (self.warnings.append if is_later else self._warn_of_loss)(text)
+
+    def _require_accepted(self) -> None:
+        if self.losses and not (self._options.accept_loss or self._options.allow_short_log):
+            raise LossNotAccepted(f"the restore may lack acknowledged writes: {'; and '.join(self.losses)}",
+                                  losses=self.losses, advice="accept_loss=True restores the rest")
+
+    def _rebuild(self) -> list[RebuildResult]:
         record = self._record
         with contextlib.ExitStack() as stack:
             stack.enter_context(self._archive)
@@ -116,7 +150,7 @@ class RestoredLogs:
             wanted = self._select({**{one: self._surviving.get(one) for one in self._later_tablets(record)}, **own})
             if self._options.tables is None:
                 wanted = self._without_deleted(wanted, record)
-            self.warnings += self._losses_of_surviving(wanted)
+            self._compare_with_surviving(wanted)
             blocks = stack.enter_context(contextlib.closing(open_block_manager([root], read_only=True)))
             try:
                 results = [self._one(own[one], blocks) if one in own else self._from_start(one) for one in wanted]
@@ -129,18 +163,19 @@ class RestoredLogs:
                               if name not in found]
             return results
 
-    def _losses_of_surviving(self, wanted: list[str]) -> Iterator[str]:
+    def _compare_with_surviving(self, wanted: list[str]) -> None:
         root = self._options.surviving
         for tablet_id in wanted:
             if self._surviving and tablet_id not in self._surviving:
-                yield f"tablet {tablet_id} is restored, but {root} has dropped or lost it"
+                self.warnings.append(f"tablet {tablet_id} is restored, but {root} has dropped or lost it")
         for tablet_id, files in self._surviving.items():
             if tablet_id in wanted:
                 if not _has_log(files):
-                    yield (f"{root} has lost the log of tablet {tablet_id}, so any writes that were not archived are "
-                           "missing")
+                    self._warn_of_tail(f"{root} has lost the log of tablet {tablet_id}, so any writes that were not "
+                                       "archived are missing")
             elif self._options.tables is None and _may_be_live(files) and not _has_log(files):
-                yield f"tablet {tablet_id} is left out: it is not in the backup, and {root} has lost its log"
+                self._warn_of_loss(f"tablet {tablet_id} is left out: it is not in the backup, and {root} has lost its "
+                                   "log")
 
     def _without_deleted(self, tablet_ids: list[str], record: Record) -> list[str]:
         """Leave out the tablets that were deleted between the backup and the requested time, and not used again."""
@@ -164,8 +199,9 @@ class RestoredLogs:
         ids = {*later_logs(self._source, record), *(passed_over.ends if passed_over else ()),
                *(one for one, files in self._surviving.items() if files.log_dir and list_segments(files.log_dir))}
         following = [one for one in self._source.records if one.number > record.number][:1]
-        self.warnings += [f"tablet {tablet_id} is left out: it is not archived, and is newer than backup {record.id}"
-                          for one in following for tablet_id in sorted(one.ends.keys() - ids - record.ends.keys())]
+        warn = self._warn_of_loss if self._options.tables is None else self.warnings.append
+        for tablet_id in sorted({tablet_id for one in following for tablet_id in one.ends} - ids - record.ends.keys()):
+            warn(f"tablet {tablet_id} is left out: it is not archived, and is newer than backup {record.id}")
         created = {one: self._creation_of(one) for one in sorted(ids - record.ends.keys())}
         return sorted((one for one in created if at is None or created[one] < at), key=lambda one: -created[one])
 
@@ -256,6 +292,7 @@ class RestoredLogs:
         return config
 
     def _one(self, files: TabletFiles, blocks: BlockManager | None) -> RebuildResult:
+        self._require_accepted()
         tablet_id, options = files.tablet_id, self._options
         if self._record and tablet_id in self._record.archived_logs and tablet_id not in self._catalog.histories \
                 and not (options.allow_short_log or self._archive.has(tablet_id)):
@@ -285,7 +322,9 @@ class RestoredLogs:
                 and not options.allow_short_log:
             raise MissingOperations(f"the log cannot be restored exactly: {lack}",
                                     advice="`archive restore --allow-short-log` restores it without them")
-        self.warnings += [note for note in result.notes if note.startswith(CLOCK_RAN_AHEAD)]
+        for note in result.notes:
+            if note.startswith(CLOCK_RAN_AHEAD):
+                self._warn_of_loss(note)
         return result
 
     def _was_quiet(self, tablet_id: str, continuation: Continuation | None) -> bool:

@@ -68,6 +68,7 @@ class RestoreReport:
         surviving: The directory whose newer segments were used too, or None.
         results: One for each tablet, or one for a log.
         warnings: What needs attention, such as a corrupt backup that was passed over.
+        losses: The warnings that tell of acknowledged writes which the result may lack.
     """
 
     name: str
@@ -76,12 +77,13 @@ class RestoreReport:
     surviving: str | None
     results: tuple[RebuildResult, ...]
     warnings: tuple[str, ...]
+    losses: tuple[str, ...] = ()
 
 
 def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | None = None,
             tables: Iterable[str] | None = None, branch: str | None = None, surviving: AnyPath | bool = True,
             take_over: bool = False, allow_short_log: bool = False, key: Key = None, old_keys: Sequence[bytes] = (),
-            progress: Callable[[RebuildProgress], None] | None = None) -> RestoreReport:
+            progress: Callable[[RebuildProgress], None] | None = None, accept_loss: bool = True) -> RestoreReport:
     """Restore a log or the tables of a directory as of any time, and verify them.
 
     The disk of `out` needs space for the backup and the later segments as well. A table that was created after the
@@ -105,10 +107,12 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
         allow_short_log: Accept a log that ends before `at` although nothing shows that it was quiet, an archive
             whose end is missing, and less than a corrupt backup had.
         key, old_keys, progress: As for `rebuild()`. The step "fetching" first counts the files of the backup.
+        accept_loss: With False, raise instead of returning `losses`, as the command does, unless `allow_short_log`.
 
     Raises:
         NotFound: The location, the name or a table is missing.
         InvalidArgument: There is a fork, whose branches the error lists, or `out` holds other files or a broken table.
+        LossNotAccepted: The result may lack acknowledged writes, which the error lists. `out` is then unchanged.
         CorruptionError: The rows or entries of that time cannot be determined. `out` is then unchanged.
         MissingKey, WrongKey, NoSpace, DiskError: As for `rebuild()`.
     """
@@ -137,16 +141,16 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             raise InvalidArgument(f"this is the directory that was backed up on {source.host}, or a clone of its "
                                   "volume, so it may have writes that the repository lacks", path=source.path,
                                   advice="`archive restore --surviving` with it, or --repository-only for a clone")
-        losses = [f"{loss}, so any writes that were not archived are missing"] if loss else []
         options = RestoreOptions(
             timestamp, names or (None if name == service.name else [name]), None if branch == source.id else branch,
             original, allow_short_log, access.provider_for(key) if old_keys else None, progress or (lambda _: None),
-            replaces=take_over or (is_same_host and os.path.realpath(target) == source.path))
+            replaces=take_over or (is_same_host and os.path.realpath(target) == source.path),
+            accept_loss=accept_loss, surviving_loss=loss)
         with _noticing_removals(service, options.surviving):
             report = restore_source(catalog, service, source, target, options)
         if take_over:
             service.choice_of(_identity(target)).write(catalog.repository, service.home, access.now())
-        return replace(report, warnings=(*report.warnings, *losses))
+        return report
 
     with access.opened(location, key, old_keys) as repository:
         for _ in range(_ATTEMPTS):
@@ -280,7 +284,7 @@ def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: P
         output.publish()
     return RestoreReport(service.name, source.id, used.id if used else None,
                          str(options.surviving) if options.surviving else None, tuple(results),
-                         (*warnings, *logs.warnings))
+                         (*warnings, *logs.warnings), tuple(logs.losses))
 
 
 def _require_no_broken_original(root: Path, source: SourceDir) -> None:

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 import click
 
 from kudu_storage.cli.backup import BackupLine
-from kudu_storage.cli.flags import FlagGroup
+from kudu_storage.cli.flags import ARGUMENTS, FlagGroup
 from kudu_storage.cli.hybrid_time import GivenTime, TimeAsGiven
 from kudu_storage.cli.keys import given_provider, with_keys, with_old_keys
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.units import Age
 from kudu_storage.common.report_text import counted
 from kudu_storage.common.sizes import size_text
-from kudu_storage.errors import NotFound
+from kudu_storage.errors import LossNotAccepted, NotFound
 
 if TYPE_CHECKING:
     from kudu_storage.archive import BranchInfo
@@ -184,13 +184,17 @@ def expire(location: str, name: str | None, keep: int | None, keep_within: float
 @click.option("--take-over", "--take_over", is_flag=True,
               help="Record that OUT is the real service from now on, although it has another host or path.")
 @click.option("--allow-short-log", "--allow_short_log", is_flag=True,
-              help="Accept a log that ends before --at, as a quiet one does, and an archive whose end is missing.")
+              help="Accept a log that ends before --at, as a quiet one does, and an archive whose end is missing. "
+                   "It implies --accept-loss.")
+@click.option("--accept-loss", "--accept_loss", is_flag=True,
+              help="Restore even if the result may lack acknowledged writes, as when the original directory is there "
+                   "but cannot be used. Otherwise that is refused.")
 @_QUIET
 @with_old_keys
 @with_keys
 def restore(location: str, name: str, out: str | None, at: GivenTime | None, tables: tuple[str, ...],
             branch: str | None, surviving: str | None, repository_only: bool, take_over: bool, allow_short_log: bool,
-            quiet: bool, old_keys: list[bytes]) -> None:
+            accept_loss: bool, quiet: bool, old_keys: list[bytes]) -> None:
     """Restore the log or the tables called NAME into the directory OUT.
 
     OUT must be empty or new, and defaults to NAME in the working directory. The result is verified.
@@ -203,11 +207,11 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
         raise click.UsageError(f"specify OUT, because {name!r} is not the name of a new directory")
     from kudu_storage.archive import restore as run
 
-    with contextlib.closing(_RestoreLine(quiet=quiet)) as line:
+    with contextlib.closing(_RestoreLine(quiet=quiet)) as line, _advising_to_accept(location):
         report = run(location, name, name if out is None else out, at=at and at.timestamp, tables=tables or None,
                      branch=branch, surviving=surviving or not repository_only, take_over=take_over,
                      allow_short_log=allow_short_log, key=given_provider(), old_keys=old_keys,
-                     progress=line)
+                     progress=line, accept_loss=accept_loss)
     _complain(report.name, warnings=report.warnings)
     if not quiet:
         base = "its first segment" if report.backup_id is None else f"backup {report.backup_id}"
@@ -232,6 +236,23 @@ def choose(location: str, branch: str, old_keys: list[bytes]) -> None:
 
     for name in run(location, branch, key=given_provider(), old_keys=old_keys):
         _say(f"{name}: branch {branch} is now the current one")
+
+
+@contextlib.contextmanager
+def _advising_to_accept(location: str) -> Iterator[None]:
+    """Let a restore that is refused for its losses name the command that accepts them."""
+    from kudu_storage.fs.object_stores.paths import without_secrets
+    from kudu_storage.wal.way_out import command
+
+    try:
+        yield
+    except LossNotAccepted as error:
+        given = click.get_current_context().meta[ARGUMENTS]
+        # A URL's credentials and options are not repeated.
+        again = command("archive", "restore", "--accept-loss", *given) if without_secrets(location) == location \
+            else "the same command with --accept-loss"
+        error.advice = f"{again} restores the rest"
+        raise
 
 
 class _RestoreLine(StatusLine):

@@ -6,6 +6,7 @@ import re
 
 import click
 
+ARGUMENTS = "kudu_storage.arguments"      # the key in `Context.meta` of a command's arguments as they were given
 _GFLAG = re.compile(r"-([A-Za-z][A-Za-z0-9_]+)(=.*)?\Z", re.DOTALL)
 
 
@@ -27,6 +28,7 @@ class FlagCommand(click.Command):
     """A command whose boolean flags may also take a value, or be turned off with the prefix "no"."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[ARGUMENTS] = tuple(args)
         return super().parse_args(ctx, self._plain(ctx, args))
 
     def _plain(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 @click.command(cls=FlagCommand)
 @click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 @click.option("--from", "sources", multiple=True, metavar="SOURCE",
-              help="Fill corrupt or missing entries from this backup or archive, besides the log's own "
+              help="Fill corrupt or missing entries from this repository, backup or archive, besides the log's own "
                    "archive if that is a directory. It can be repeated.")
 @click.option("--accept-loss", "--accept_loss", is_flag=True,
               help="Go on without the data that cannot be recovered. Otherwise it is only listed.")
@@ -41,6 +41,7 @@ def repair(directory: str, sources: tuple[str, ...], accept_loss: bool, keep: Ke
     It makes again what can be derived, fills gaps from other copies, and sets aside every file that it replaces. It
     loses data only with --accept-loss. After an interruption, run it again. The exit code is 0 only if the store opens.
     """
+    from kudu_storage.archive.repairing import StoredBackups
     from kudu_storage.embedded.repair.api import run_repair
     from kudu_storage.embedded.repair.request import Request
     from kudu_storage.errors import MissingKey
@@ -52,7 +53,7 @@ def repair(directory: str, sources: tuple[str, ...], accept_loss: bool, keep: Ke
         click.echo(step.text + "".join(f"\n  This gives up {loss}." for loss in step.losses))
 
     request = Request(server_roots(directory, fs_data_dirs, fs_metadata_dir), sources, keep, table_name,
-                      given_provider(), recreate_missing)
+                      given_provider(), recreate_missing, StoredBackups())
     try:
         result = run_repair(request, accept_loss=accept_loss, dry_run=dry_run, on_step=say)
     except MissingKey:

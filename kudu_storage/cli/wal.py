@@ -300,8 +300,8 @@ def tail_lines(new: Batches) -> Iterator[str]:
 @click.argument("directory", metavar="DIR", type=_DIRECTORY)
 @click.option("--out", type=click.Path(file_okay=False), required=True, help="New or empty directory for the copy.")
 @click.option("--from", "sources", multiple=True, metavar="SOURCE",
-              help="Fill corrupt or missing entries from this backup, archive, or directory of another member. It can "
-                   "be repeated.")
+              help="Fill corrupt or missing entries from this repository, backup, archive, or directory of another "
+                   "member. It can be repeated.")
 @click.option("--from_encryption_key_file", "--from-encryption-key-file", "key_files", multiple=True, metavar="FILE",
               help="File that holds the cluster key of a source, if that is not the log's. It can be repeated.")
 @click.option("--fs_data_dirs", "--fs-data-dirs", default="", metavar="DIRS",
@@ -317,6 +317,7 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     With --from, other copies of the log fill its gaps first, and the exit code is 0 if nothing is missing then.
     `kudu-storage repair` fixes an embedded log or tablet in place.
     """
+    from kudu_storage.archive.repairing import StoredBackups
     from kudu_storage.keys import read_key_file, readable_with
     from kudu_storage.wal.tools.repair import FillReport
     from kudu_storage.wal.tools.repair import repair as run
@@ -334,7 +335,7 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     with contextlib.ExitStack() as stack:
         for path in key_files:
             stack.enter_context(readable_with(read_key_file(path)))
-        result = run(directory, out, sources=sources, flushed_until=flushed_until)
+        result = run(directory, out, sources=sources, backups=StoredBackups(), flushed_until=flushed_until)
     if report == "json":
         click.echo(json.dumps(result.to_json()))
     else:

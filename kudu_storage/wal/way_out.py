@@ -105,8 +105,8 @@ def lost_key_advice(roots: ServerRoots) -> str:
     return "restore the store from a backup; or restore only the key, which repair --from takes from a backup"
 
 
-def restore_advice(roots: ServerRoots, repositories: Sequence[str] = ()) -> str:
+def restore_advice(roots: ServerRoots) -> str:
     """Return the advice for a store whose data is gone."""
     listings = (f"; {command('archive', 'list', one)} shows the names that `kudu-storage archive restore` takes"
-                for one in repositories or archives_of(roots))
+                for one in archives_of(roots))
     return f"restore it from a backup{next(listings, '')}"

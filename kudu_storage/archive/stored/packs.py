@@ -15,6 +15,7 @@ import os
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -52,7 +53,7 @@ class Pack(NamedTuple):
     digest: str
 
 
-class _File(NamedTuple):
+class PackedFile(NamedTuple):
     path: str
     size_bytes: int
     header: str                         # the encryption header in hexadecimal, if it has one
@@ -61,7 +62,7 @@ class _File(NamedTuple):
 
 class _Index(NamedTuple):
     directories: list[str]
-    files: list[_File]
+    files: list[PackedFile]
     places: dict[str, tuple[str, int]]      # the pack of each digest, and the offset in its plaintext
 
 
@@ -121,7 +122,7 @@ class Packs:
                             on_bytes(done, total)
         return [*packs, self._write(f"{backup_id}.{len(packs)}", zlib.compress(json.dumps(index).encode()))]
 
-    def _describe(self, path: Path, directory: Path) -> _File:
+    def _describe(self, path: Path, directory: Path) -> PackedFile:
         """Each block begins a piece, because its offset differs from one backup to the next."""
         with open(path, "rb") as stream:
             size, start = path.stat().st_size, stream.read(HEADER_BYTES)
@@ -133,7 +134,7 @@ class Packs:
                 extents = [(block.offset, block.end) for block in blocks.values()]
             ranges = ((at, min(_PIECE_BYTES, end - at)) for first, end in extents
                       for at in range(first, end, _PIECE_BYTES))
-            return _File(str(path.relative_to(directory)), size, header.hex(),
+            return PackedFile(str(path.relative_to(directory)), size, header.hex(),
                          [(at, count, _digest(read_at(stream.fileno(), cipher, count, at))) for at, count in ranges])
 
     def _share(self, base: Sequence[Pack], sizes: dict[str, int], index: _Index) -> Iterator[Pack]:
@@ -161,27 +162,39 @@ class Packs:
 
     def unpack(self, packs: Sequence[Pack], directory: Path, on_pack: _Progress) -> None:
         """Write a backup's files into a new directory. Raises CorruptionError or OSError."""
-        index, disk = self._index(packs), Disk()
+        index = self._index(packs)
         for name in (".", *index.directories):
             (directory / name).mkdir()
-        wanted = defaultdict(list)
-        for file in index.files:
-            with open(directory / file.path, "xb") as stream:
+        self._extract(packs[:-1], index, {directory / file.path: file for file in index.files}, on_pack)
+
+    def files(self, packs: Sequence[Pack]) -> Iterator[tuple[PackedFile, Callable[[Path], None]]]:
+        """Yield a backup's files, each with a function that writes it to a new path. Both raise as unpack()."""
+        def extract(file: PackedFile, path: Path) -> None:
+            names = {index.places[digest][0] for _, _, digest in file.pieces}
+            self._extract([pack for pack in packs if pack.name in names], index, {path: file}, lambda *_: None)
+
+        index = self._index(packs)
+        return ((file, partial(extract, file)) for file in index.files)
+
+    def _extract(self, packs: Sequence[Pack], index: _Index, files: dict[Path, PackedFile], on_pack: _Progress) -> None:
+        wanted, disk = defaultdict(list), Disk()
+        for target_path, file in files.items():
+            with open(target_path, "xb") as stream:
                 stream.write(bytes.fromhex(file.header))
                 stream.truncate(file.size_bytes)
             for piece in file.pieces:
-                wanted[index.places[piece[2]][0]].append((file, *piece))
-        for number, pack in enumerate(packs[:-1], 1):
+                wanted[index.places[piece[2]][0]].append((file, str(target_path), *piece))
+        for number, pack in enumerate(packs, 1):
             content = self._content(pack)
-            for file, offset, size, digest in wanted[pack.name]:
-                first, path = index.places[digest][1], str(directory / file.path)
+            for file, path, offset, size, digest in wanted[pack.name]:
+                first = index.places[digest][1]
                 if _digest(data := content[first:first + size]) != digest:
                     raise BadChecksum(f"the backup has other bytes of {file.path} than its index records",
                                       path=str(self._home / PACKS / pack.name))
                 cipher = cipher_of(bytes.fromhex(file.header), path, self._key)
                 with open(path, "r+b", buffering=0) as target:
                     disk.write(target.fileno(), apply_cipher(cipher, data, offset), offset, path)
-            on_pack(number, len(packs) - 1)
+            on_pack(number, len(packs))
 
     def _content(self, pack: Pack) -> bytes:
         data, offset = read_pack(self._home, pack), content_offset(self._key)
@@ -191,7 +204,7 @@ class Packs:
         content, path = self._content(packs[-1]), str(self._home / PACKS / packs[-1].name)
         try:
             directories, files, places = json.loads(zlib.decompress(content))
-            index = _Index(directories, [_File(*file) for file in files], places)
+            index = _Index(directories, [PackedFile(*file) for file in files], places)
         except (zlib.error, ValueError, TypeError):
             raise BadFormat("the index of the backup cannot be decrypted or parsed", path=path) from None
         for name in (*index.directories, *(file.path for file in index.files)):

@@ -1,7 +1,7 @@
 """The arguments of a repair, and the command that has them. Read-only."""
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from kudu_storage.errors import InvalidArgument, LossNotAccepted, Unsupported
@@ -9,11 +9,12 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, tablet_id_by_path
 from kudu_storage.fs.files.presence import exists, is_dir, is_file
-from kudu_storage.fs.object_stores.paths import address_prefix
+from kudu_storage.fs.object_stores.paths import address_prefix, without_secrets
 from kudu_storage.fs.roots import ServerRoots
+from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.tools.repair_steps import Keep, Step
-from kudu_storage.wal.way_out import KEY_HINT, accepting_command, command, is_repository, restore_advice
+from kudu_storage.wal.way_out import KEY_HINT, accepting_command, archives_of, command, restore_advice
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +27,7 @@ class Request:
     table_name: str | None = None
     provider: KeyProvider | None = None
     recreates_missing: bool = False
+    backups: Backups = NO_BACKUPS
 
     def names_log(self) -> bool:
         """Tell a plain log from tablets. Raises for any other directory, and for arguments that do not apply."""
@@ -62,14 +64,27 @@ class Request:
     def require_accepted(self, steps: Sequence[Step], accept_loss: bool) -> None:
         """Raise LossNotAccepted. A user who names a repository wants to keep the rows that its backups have."""
         losses, is_in_backups = [loss for step in steps for loss in step.losses], any(s.is_in_backups for s in steps)
-        repositories = list(filter(is_repository, self.sources)) if is_in_backups else []
+        repositories = self._backup_names(self.sources) if losses and is_in_backups else {}
         if not losses or (accept_loss and not repositories):
             return
         # A source's URL may have credentials, so it is not repeated.
         again = "the same command with --accept-loss" if any(map(address_prefix, self.sources)) else \
             accepting_command(self.roots, self.options(), [one for one in self.sources if one not in repositories])
-        keeping = restore_advice(self.roots, repositories) if is_in_backups else \
+        keeping = self._restoring(repositories) if is_in_backups else \
             "--from with a backup or an archive that has this data, or a restore"
         raise LossNotAccepted(f"the repair would give up {'; and '.join(losses)}", path=str(self.roots.wal_root),
                               losses=losses, advice=f"{keeping}; to go on without it, {again}, or accept_loss=True"
                                                     + f"; {KEY_HINT}" * bool(self.provider))
+
+    def _backup_names(self, sources: Iterable[str]) -> dict[str, str]:
+        """Return the sources that have backups of these tablets, each with the name that a restore takes."""
+        tablet_ids = [files.tablet_id for files in self.roots.tablets()]
+        return {source: name for source in sources if (name := self.backups.name_of(source, tablet_ids))}
+
+    def _restoring(self, repositories: dict[str, str]) -> str:
+        root = self.roots.wal_root
+        for source, name in (repositories or self._backup_names(filter(is_dir, archives_of(self.roots)))).items():
+            place = without_secrets(source) if address_prefix(source) else source
+            words = "archive", "restore", place, name, f"{root}.restored", "--surviving", root, "--take-over"
+            return f"{command(*words)} restores it from a backup into a new directory, which then replaces this one"
+        return restore_advice(self.roots)

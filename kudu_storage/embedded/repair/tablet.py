@@ -118,6 +118,7 @@ class _TabletRepair:
                          [f"the writes of {self._name} that were not flushed"])]
         data_dirs, is_alone = ",".join(map(str, self._roots.data_roots)), len(self._roots.tablets()) == 1
         self._log = log = LogRepair(self._directory, self._request.sources, self._sources, is_alone=is_alone,
+                                    backups=self._request.backups,
                                     flushed_until=partial(flushed_until, self._directory, data_dirs,
                                                           str(self._roots.metadata_root)))
         if self._cmeta is None:

@@ -5,6 +5,7 @@ import contextlib
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
+from typing import Final
 
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey
@@ -64,6 +65,21 @@ class LogFiles:
         if sequence is None or sequence not in self._segments or self.path_of(sequence) != file.path:
             return None
         return os.path.join(self.name, os.path.basename(file.path))
+
+
+class Backups:
+    """Reads the backups in a repository, whose format a higher package knows. This base class finds none."""
+
+    def copies(self, source: str, tablet_id: bytes, stack: contextlib.ExitStack) -> list[LogFiles]:
+        """Return a log's copies in a source's backups, the newest first. They can be read until `stack` is closed."""
+        return []
+
+    def name_of(self, source: str, tablet_ids: Collection[str]) -> str | None:
+        """Return the name under which a source has a backup of one of these logs, or None."""
+        return None
+
+
+NO_BACKUPS: Final = Backups()
 
 
 def _open(path: str) -> Segment | None:

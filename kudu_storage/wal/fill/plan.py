@@ -8,15 +8,17 @@ F3  A segment whose header is lost gets that of another one, with no schema chan
 """
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from kudu_storage.errors import InvalidArgument, MissingKey, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.protos import pb
 from kudu_storage.wal.fill.bridging import Bridging
-from kudu_storage.wal.fill.copies import LogFiles
+from kudu_storage.wal.fill.copies import Backups, LogFiles, source_files
 from kudu_storage.wal.fill.histories import OpHistory, Part, joined, parts_of
 from kudu_storage.wal.fill.report import Filled, KnownEnds, Missing
 from kudu_storage.wal.fill.runs import UNLIMITED, Draft, Hole, Run
@@ -158,6 +160,29 @@ class FillPlan:
         if ends.last is None and self.cut_sequence is None:
             self.notes.append(f"the copy ends with operation {last}; nothing records where the log ended, so any later "
                               "operations of the sources were not taken")
+
+
+def plan_from_sources(own: LogFiles, sources: Mapping[str, bool], backups: Backups, ends: KnownEnds,
+                      flushed_until: Callable[[], int | None], stack: contextlib.ExitStack) -> FillPlan:
+    """Plan with the sources' segments, and also with their backups if something is missing then.
+
+    `sources` says of each whether it must have this log. Those raise as source_files().
+    """
+    @functools.cache
+    def backed_up(source: str) -> list[LogFiles]:
+        return backups.copies(source, own.tablet_id, stack) if own.tablet_id else []
+
+    copies: list[LogFiles] = []
+    for source, is_required in sources.items():
+        try:
+            copies += source_files(source, own, stack)
+        except (NotFound, InvalidArgument, MissingKey) as error:
+            if is_required and not (isinstance(error, NotFound) and backed_up(source)):
+                raise
+    plan = FillPlan(own, copies, ends, flushed_until)
+    if plan.missing and (more := [files for source in sources for files in backed_up(source)]):
+        return FillPlan(own, [*copies, *more], ends, flushed_until)
+    return plan
 
 
 def _model_of_source(draft: Draft) -> Segment | None:

@@ -34,9 +34,9 @@ from kudu_storage.fs.files.replacement import replace_file, sync_path
 from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.wal.consumer_positions import consumer_files, consumer_path
 from kudu_storage.wal.fill.acknowledged import highest_named
-from kudu_storage.wal.fill.copies import corrected_tablet_id, own_files, source_files
+from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups, corrected_tablet_id, own_files
 from kudu_storage.wal.fill.output import is_unchanged, write_segment
-from kudu_storage.wal.fill.plan import FillPlan
+from kudu_storage.wal.fill.plan import plan_from_sources
 from kudu_storage.wal.fill.report import Filled, KnownEnds, Missing
 from kudu_storage.wal.log_key import store_log_key
 from kudu_storage.wal.log_recovery import footer_bytes
@@ -120,7 +120,7 @@ class _CopyPlan:
 
 
 def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
-           sources: Iterable[str | os.PathLike[str]] = (),
+           sources: Iterable[str | os.PathLike[str]] = (), backups: Backups = NO_BACKUPS,
            flushed_until: Callable[[], int | None] = lambda: None) -> RepairReport:
     """Copy the intact prefix of the log in `directory` to `out`, which must be empty or not exist.
 
@@ -129,6 +129,7 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
 
     Args:
         sources: Backups, archives or directories of other members to fill the log from. The result is a FillReport.
+        backups: Reads the backups in the sources that are repositories.
         flushed_until: Returns a timestamp after which no write of the log's tablet is flushed, or None (fill/plan.F2).
     """
     names = [arguments.path(source) for source in arguments.items(sources, "sources", "a list of paths")]
@@ -137,7 +138,8 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
         try:
             if names:
                 _exclude_writers(log.path, locks)
-            report = _fill(log, out, names, flushed_until, locks) if names else _copy_prefix(log, out, locks)
+            report = _fill(log, out, names, backups, flushed_until, locks) if names \
+                else _copy_prefix(log, out, locks)
             for kind in kinds.carried_by(kinds.Carried.REPAIR, kinds.Place.LOG):
                 if kind.name.startswith(".") and is_file(path := kind.path(log.path)):
                     sync_path(shutil.copy(path, out))
@@ -222,13 +224,12 @@ def recorded_ends(log: OfflineLog) -> KnownEnds:
     return KnownEnds(first_index, OpId(end.term, end.op_index), end.writer_id or None, end.sequence)
 
 
-def _fill(log: OfflineLog, out: str | os.PathLike[str], sources: list[str],
+def _fill(log: OfflineLog, out: str | os.PathLike[str], sources: list[str], backups: Backups,
           flushed_until: Callable[[], int | None], locks: contextlib.ExitStack) -> FillReport:
     with contextlib.ExitStack() as stack:
         own, key = own_files(log.path), key_for_reading(log.path)
-        copies = [files for source in sources for files in source_files(source, own, stack)]
+        plan = plan_from_sources(own, dict.fromkeys(sources, True), backups, recorded_ends(log), flushed_until, stack)
         target = _prepare(log.path, out, locks, sources)
-        plan = FillPlan(own, copies, recorded_ends(log), flushed_until)
         pieces = {file.name: FileOutcome(file.name, "left out", 0, 0, file.left_out or "") for file in log.check()}
         for draft in plan.drafts:
             write_segment(draft, path := os.path.join(target, name := segment_name(draft.sequence)), key, Disk())

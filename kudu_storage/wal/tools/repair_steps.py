@@ -21,11 +21,8 @@ from kudu_storage.common.hybrid_time import now
 from kudu_storage.errors import (
     CorruptionError,
     DiskError,
-    InvalidArgument,
     KuduStorageError,
-    MissingKey,
     NewerVersion,
-    NotFound,
 )
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.kinds import Place, kind_of
@@ -39,9 +36,9 @@ from kudu_storage.fs.set_aside import link_aside
 from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.archive_record import UNKNOWN, write_record
 from kudu_storage.wal.consumer_positions import ConsumerPositions, consumer_files, consumer_names
-from kudu_storage.wal.fill.copies import own_files, source_files
+from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups, own_files
 from kudu_storage.wal.fill.output import is_unchanged, write_segment
-from kudu_storage.wal.fill.plan import FillPlan
+from kudu_storage.wal.fill.plan import FillPlan, plan_from_sources
 from kudu_storage.wal.fill.runs import Draft
 from kudu_storage.wal.lineage import Truncation, announce_truncation
 from kudu_storage.wal.log_files import heal, record_format, small_faults, verdict_of
@@ -101,8 +98,8 @@ class LogRepair:
     """
 
     def __init__(self, directory: str, sources: Sequence[str], stack: contextlib.ExitStack, *, is_alone: bool = True,
-                 flushed_until: Callable[[], int | None] = lambda: None) -> None:
-        self._directory, self._stack, self._flushed_until = directory, stack, flushed_until
+                 backups: Backups = NO_BACKUPS, flushed_until: Callable[[], int | None] = lambda: None) -> None:
+        self._directory, self._stack, self._backups, self._flushed_until = directory, stack, backups, flushed_until
         recorded = filter(os.path.isdir, archives_of(single_root(directory)))
         self._sources = {**dict.fromkeys(recorded, False), **{      # with whether each must have this log
             source: is_alone or not (os.path.isdir(source) or address_prefix(source)) for source in sources}}
@@ -138,11 +135,8 @@ class LogRepair:
     def _remainder(self, first_sequence: int, first_index: int | None) -> Remainder:
         own = own_files(self._directory, {file.file.path for file in self._files
                                           if file.left_out is not None or (file.sequence or 0) < first_sequence})
-        copies = []
-        for source, is_required in self._sources.items():
-            with contextlib.suppress(*() if is_required else (NotFound, InvalidArgument, MissingKey)):
-                copies += source_files(source, own, self._stack)
-        plan = FillPlan(own, copies, dataclasses.replace(self._ends, first_index=first_index), self._flushed_until)
+        ends = dataclasses.replace(self._ends, first_index=first_index)
+        plan = plan_from_sources(own, self._sources, self._backups, ends, self._flushed_until, self._stack)
         history = plan.history()
         return Remainder(plan, range(history.first, history.last + 1) if history else range(0))
 
@@ -258,9 +252,9 @@ def _settle(directory: str, bad: Sequence[FileState], disk: Disk, *, forgets_end
     record_format(directory, disk)
 
 
-def plain_log_steps(directory: str, sources: Sequence[str], keep: Keep | None, stack: contextlib.ExitStack
-                    ) -> list[Step]:
-    repair = LogRepair(directory, sources, stack)
+def plain_log_steps(directory: str, sources: Sequence[str], keep: Keep | None, stack: contextlib.ExitStack,
+                    backups: Backups = NO_BACKUPS) -> list[Step]:
+    repair = LogRepair(directory, sources, stack, backups=backups)
     if not repair.is_broken:
         return repair.small_steps()
     remainders = repair.remainders()
