@@ -19,6 +19,7 @@ from kudu_storage.fs.file_system import locked
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.rights import disk_for_owner_of
+from kudu_storage.fs.files.server_keys import offered
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.wal.log_directory import LogDirectory, default_disk
 from kudu_storage.wal.log_key import unlock_log
@@ -53,6 +54,7 @@ def run_repair(request: Request, *, accept_loss: bool, dry_run: bool = False, di
     for _ in range(_ROUNDS_MAX):
         with disk_errors("cannot repair the store", path), contextlib.ExitStack() as sources, \
                 contextlib.ExitStack() as locks:
+            sources.enter_context(offered(request.provider))        # A backup has its own copy of the wrapped key.
             if not dry_run:
                 _lock(request, is_log, disk, locks)
             steps = _log_steps(request, sources) if is_log else root_steps(request, sources, reads_blocks=True)

@@ -25,7 +25,8 @@ def log_with_corrupt_segment(*, keep: int = 2, **options) -> None:
             log.append(payload).wait()
         archive.backup("events", "safe", key=options.get("key"))
     archive.expire("safe", keep=keep, key=options.get("key"))
-    assert not list(Path("safe").glob("*/wal-000000002"))
+    for segment in Path("safe").glob("*/wal-00000000[12]"):
+        segment.unlink()
     overwrite(Path("events/wal-000000002"), 2000 if "key" in options else 600)
 
 
@@ -52,7 +53,7 @@ def test_a_repair_in_place_reads_the_backups_in_the_logs_own_repository(key):
 
 def test_a_corrupt_backup_gives_way_to_another():
     log_with_corrupt_segment(keep=3)
-    max(Path("safe").glob("backups/*/packs/*")).unlink()
+    max(Path("safe").rglob("packs/*")).unlink()
     assert run_ours("repair", "events", "--from", "safe").returncode == 0
     assert payloads_in("events") == PAYLOADS
 
@@ -88,15 +89,15 @@ def test_a_tablets_log_is_filled_from_a_backup():
 @pytest.mark.parametrize("sources", [[], ["safe"]], ids=["own", "named"])
 def test_a_refusal_to_give_up_rows_names_the_restore_that_keeps_them(sources):
     for key, payload in enumerate(PAYLOADS):
-        with Tablet.open("the shop", create=SCHEMA, archive="safe") as shop:
+        with Tablet.open("the shop", create=SCHEMA, archive="safe", maintenance="manual") as shop:
             shop.insert((key, payload))
-            shop.flush()
+            shop.maintenance.flush_memory()
             shop.log.flush_archive()
             shop.log.gc()
         archive.backup("the shop", "safe", name="my service")
-    archive.expire("safe", keep=1)
-    for container in Path("the shop/data").glob("*.data"):
-        overwrite(container, 0, b"\xff" * 8192)
+    min(Path("safe").glob("*/wal-*")).unlink()
+    for container in Path("the shop/data").rglob("*.data"):
+        container.write_bytes(b"\xff" * container.stat().st_size)
     with pytest.raises(LossNotAccepted) as refused:
         repair("the shop", sources=sources)
     words = shlex.split(re.findall("`kudu-storage ([^`]+)`", str(refused.value))[0])

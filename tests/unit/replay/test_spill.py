@@ -75,6 +75,6 @@ def test_a_restore_keeps_to_its_budget(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.undo()
     assert 0 < max(held_bytes) <= budget_bytes
     assert any(after < before for before, after in itertools.pairwise(heights)) and max(heights) < 12
-    with Tablet.open(tmp_path / "out", read_only=True) as restored:
+    with Tablet.open(tmp_path / "out", maintenance="manual") as restored:
         for at, rows in snapshots.items():
             assert rounds_at(restored, at) == rows
