@@ -116,7 +116,7 @@ def test_a_repository_follows_a_store_that_has_given_up_its_newest_entries(tmp_p
     archive.backup(store.path, store.archive, name="service")
     for directory in store.log_directory, next(store.archive.glob("*/wal-*")).parent:
         max(directory.glob("wal-*")).unlink()
-    assert repair(store.path, accept_loss=True).losses
+    assert run_repair(Request(server_roots(store.path)), accept_loss=True).losses       # It reads no backups.
     store.acknowledged = store.content()
     assert store.go_on() == "works"
     archive.restore(store.archive, "service", tmp_path / "restored", surviving=False)
