@@ -21,7 +21,7 @@ from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import PackChecks
-from kudu_storage.archive.succeeding import stranded_writes
+from kudu_storage.archive.succeeding import late_writes, writes_of_copies
 from kudu_storage.common.hybrid_time import time_text, to_micros
 from kudu_storage.common.times import duration_text
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
@@ -138,7 +138,8 @@ class _Check:
         return CheckReport(service.name, sum(result.count for result in restored.results),
                            max(filter(None, (result.last_time for result in restored.results)), default=None),
                            tuple(dict.fromkeys(problems)),
-                           (*restored.warnings, *stranded_writes(self.catalog, service, source)))
+                           (*restored.warnings, *late_writes(self.catalog, service),
+                            *writes_of_copies(self.catalog, source)))
 
     def _age_s(self, timestamp: int) -> float:
         return to_micros(self.started - timestamp) / 1e6

@@ -83,19 +83,24 @@ def replaced_error(repository: Repository, service: Service, directory_id: str) 
                            path=own.path if own else None, advice=advice)
 
 
-def stranded_writes(catalog: Catalog, service: Service, source: SourceDir) -> Iterator[str]:
-    """Say which directories have stored writes that may have been meant for the service, but that it lacks."""
-    def way_to(name: str, other: SourceDir) -> str:
-        return command("archive", "restore", catalog.repository.public, name, f"restored-{other.id}",
-                       "--branch", other.id)
+def late_writes(catalog: Catalog, service: Service) -> Iterator[str]:
+    """Say which directories have stored more after they were replaced for good."""
+    for source in service.sources:
+        if service.has_gone_on(source) and source not in service.current:
+            yield (f"branch {source} has stored more after it was replaced; "
+                   f"{_restore_command(catalog, service, source)} restores that")
 
-    for other in service.sources:
-        if other is not source and service.has_gone_on(other) and other not in service.current:
-            yield (f"branch {other} has stored more after it was replaced; {way_to(service.name, other)} restores "
-                   "that")
-    for copy in catalog.services:
-        for other in copy.current if copy.is_unclaimed and copy is not service else ():
-            if (other.restored_from == source.directory_id or other.tablet_ids & source.tablet_ids) \
-                    and other.first_used > source.last_used:
-                yield (f"only its copy {other} has been in use since; if that is the real service, "
-                       f"{way_to(copy.name, other)} restores it")
+
+def writes_of_copies(catalog: Catalog, source: SourceDir) -> Iterator[str]:
+    """Say which copies of a source may have become the service without a word, since only they have gone on."""
+    for service in catalog.services:
+        for copy in service.current if service.is_unclaimed and source not in service.sources else ():
+            if (copy.restored_from == source.directory_id or copy.tablet_ids & source.tablet_ids) \
+                    and copy.first_used > source.last_used:
+                yield (f"only its copy {copy} has been in use since; if that is the real service, "
+                       f"{_restore_command(catalog, service, copy)} restores it")
+
+
+def _restore_command(catalog: Catalog, service: Service, source: SourceDir) -> str:
+    return command("archive", "restore", catalog.repository.public, service.name, f"restored-{source.id}", "--branch",
+                   source.id)
