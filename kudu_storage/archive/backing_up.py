@@ -24,7 +24,7 @@ from kudu_storage.embedded.backup.directory import back_up
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, WaitTimeout
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.fs.files.key_providers import KeyProvider
-from kudu_storage.fs.files.layout import WALS, segment_sequence
+from kudu_storage.fs.files.layout import WALS, segment_name, segment_sequence
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.fs.files.server_keys import DirectoryKey, find_key
@@ -113,7 +113,8 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
             _write_record(repository, home, record, claim)
         if not is_automatic:
             withdraw_automatic(repository, record.directory_id, home)
-        if any(one.directory_id != record.directory_id for one in newest):
+        if any(one.directory_id != record.directory_id for one in newest) \
+                or is_there(repository.notice_for(record.directory_id)):
             with open_catalog(repository, scratch) as catalog:
                 warnings += map(str, settle(repository, catalog.find(name), record.directory_id))
         return BackupReport(name, backup_info(record), tuple(warnings))
@@ -152,8 +153,8 @@ def _check_location(repository: Repository, roots: ServerRoots) -> Iterator[str]
             continue
         place, own = (os.path.realpath(remembered.location), os.path.realpath(root)) if isinstance(root, Path) \
             else (remembered.location, without_secrets(repository.address))
-        is_here = bool(remembered.sequence) and is_dir(root / remembered.timeline)
-        if place == own and remembered.sequence and not is_here:
+        is_here = bool(remembered.sequence) and is_there(root / remembered.timeline / segment_name(remembered.sequence))
+        if place == own and remembered.sequence and not is_dir(root / remembered.timeline):
             raise NotFound("the location lacks the segments that the log has archived there", path=str(root),
                            advice="mount its disk; if the archive is lost, begin a new one with "
                                   f"{reset_advice(files.wal_dir)}")

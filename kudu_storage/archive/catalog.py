@@ -74,7 +74,9 @@ class Catalog:
     def _add_logs(self, service: Service) -> None:
         """Give the sources their branches, and add the directories that have archived as the service without a backup.
         """
-        known = {"", *(record.directory_id for record in self.records)}
+        known = {"", *(record.directory_id for record in self.records),
+                 *(one.directory_id for other in self.services if other is not service and other.records
+                   for one in other.recorded.values())}
         ids = {tablet_id for source in service.sources for tablet_id in source.tablet_ids}
         own_ids = {source.directory_id for source in service.sources}
         paths = {source.path for source in service.sources}

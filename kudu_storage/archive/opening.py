@@ -110,7 +110,9 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
             if root.name == service.name or any(os.path.basename(one.path) == root.name for one in service.sources)]
         for service in dict.fromkeys(joined):
             _succeed(repository, service, own, since, [source for one, source in relatives if one is service])
-        if not _is_continued(joined, root) and (relatives or own.restored_from):
+        # A log that several names have may have been copied from any of them.
+        is_continued = _is_continued(joined, root) and len({service for service, _ in relatives}) == 1
+        if not is_continued and (relatives or own.restored_from):
             store_backup(repository, server_roots(root), joined[0].name if joined else root.name, None, None,
                          lambda _: note_progress(), is_automatic=True)
 

@@ -82,6 +82,9 @@ class SourceDir:
 
     def continues(self, record: Record) -> bool:
         """Return whether its archived logs continue all those of a backup, which may be another directory's."""
+        if "" in record.ends:       # The log had no id yet, so only its first segment continues it.
+            return any(branch.first == 1 for tablet_id, history in self.logs.items()
+                       if tablet_id not in record.other_logs for branch in history.branches)
         return all(tablet_id in self.logs and any(route.fit == Fit.CONTINUES for route in
                                                   self.logs[tablet_id].routes(end))
                    for tablet_id, end in record.ends.items())

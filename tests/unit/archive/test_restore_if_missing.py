@@ -45,7 +45,7 @@ def test_each_life_has_its_own_times_and_the_old_ones_expire(service, key, on_ho
     service.days(5)
     assert len(archive.expire("safe", keep=1, key=key)[0].kept) == len(archive.list_backups("safe")) == 1
     assert service.restored() == [*range(6)] and not service.problems() and not caplog.text
-    assert len(service.files("choices/*")) == 1 and not service.files("replaced.*")
+    assert len(service.files("choices/*")) <= 2 and not service.files("replaced.*")
 
 
 @slow

@@ -177,7 +177,8 @@ def lose_the_newest_segment(service):
 
 
 @pytest.mark.parametrize("is_on_its_host", [True, False])
-@pytest.mark.parametrize("event", [forget_the_option, unmount_the_archive, name_another_archive, lose_the_newest_segment])
+@pytest.mark.parametrize("event", [forget_the_option, unmount_the_archive, name_another_archive,
+                                   lose_the_newest_segment])
 def test_the_nightly_commands_fail_until_the_service_archives_again(service, event, is_on_its_host, on_host):
     def night():
         lines = re.search(r"```sh\n(kudu-storage archive backup.*?)```", GUIDE.read_text(), re.DOTALL)[1].splitlines()
@@ -241,8 +242,8 @@ class Life:
     def truncate(self):
         self.write()
         with self.service.open() as store:
-            store.truncate_after(len(self.numbers) - 1) if self.service.kind == "log" else store.delete(self.numbers[-1])
-            self.numbers = self.numbers[:-1]
+            *self.numbers, last = self.numbers
+            store.truncate_after(len(self.numbers)) if self.service.kind == "log" else store.delete(last)
             log_of(store).flush_archive()
         self.write()
 
@@ -263,7 +264,7 @@ EVENTS = ("write", "back_up", "restore", "swap", "clone", "truncate", "expire")
 LENGTH = 3
 
 
-@pytest.mark.parametrize("events", itertools.product(EVENTS, repeat=LENGTH), ids="-".join)
+@pytest.mark.parametrize("events", list(itertools.product(EVENTS, repeat=LENGTH)), ids="-".join)
 def test_each_time_has_the_rows_of_the_service_after_any_order_of_events(service, events):
     life = Life(service)
     for event in events:
