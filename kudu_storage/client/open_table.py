@@ -17,6 +17,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.declarations import position_of_field
+from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.partial_row import PartialRow, StrictRow
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.records import prepared
@@ -120,11 +121,15 @@ class OpenTable:
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
-        row = self._row_class(self.info.client_schema, prepared(record, kind, self.info.id, expect), kind)
+        record = prepared(record, kind, self.info.client_schema, self.info.id, expect)
+        row = self._row_class(self.info.client_schema, record, kind)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))
-        return WriteOperation(kind, row.schema, tuple(row.values), expect)
+        operation = WriteOperation(kind, row.schema, tuple(row.values), expect)
+        if type(record) is Changes:
+            operation._changes = record
+        return operation
 
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self.info.empty_batch.empty_copy()

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
+from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.partial_row import Record
 from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
@@ -17,18 +18,20 @@ if TYPE_CHECKING:
 class WriteOperation:
     """A write operation on one row, for Session.apply(). Set its columns with `op["name"] = value`."""
 
-    __slots__ = ("condition", "is_applied", "row", "table")
+    __slots__ = ("_changes", "condition", "is_applied", "row", "table")
     op: ClassVar[RowOp]
 
     def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
-        record = prepared(record, self.op, table.info.id, expect)
+        record = prepared(record, self.op, table.info.client_schema, table.info.id, expect)
+        self._changes = record if type(record) is Changes else None
         self.row = table._session_row_class(table.info.client_schema, record, self.op)
         self.is_applied = False
         self.condition = None if expect is None else expectation(table.info.client_schema, expect)
 
     def __setitem__(self, key: str | int, value: Any) -> None:
         self.row[key] = value
+        self._changes = None
 
     def __repr__(self) -> str:
         return f"{self.op.name} {self.row!r}"

@@ -45,6 +45,7 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
@@ -100,9 +101,10 @@ class ScanSettings(Generic[_Table]):
         """Read only these columns, in this order. An empty list yields rows without columns."""
         chosen = [names] if isinstance(names, str) else list(names)
         schema = self.table.info.client_schema
-        for name in chosen:
-            if schema.find(name) is None:
+        for place, name in enumerate(chosen):
+            if (position := position_of_field(schema, name)) is None:
                 raise _unknown_column(name)
+            chosen[place] = schema.columns[position].name
         return self._set(columns=schema.project(chosen))
 
     def set_projected_column_indexes(self, indexes: Sequence[int]) -> Self:
@@ -186,10 +188,11 @@ class BaseScanner(ScanSettings[_Table]):
         self._tablets = tablets
         self._scan: TableScan | None = None         # the last one opened, for its server and metrics
         self._resumed: ScanPosition | None = None
+        self._has_own_snapshot = False              # whether a server has chosen the time in the spec
 
     def _source(self) -> Source:
-        is_latest = not self._spec.snapshot or self._resumed is not None
-        return Source(self.table.id if is_latest else None, self.table.schema.primary_keys())
+        is_latest = not self._spec.snapshot or self._has_own_snapshot or self._resumed is not None
+        return Source(self.table.id, tuple(self.table.schema.primary_keys()), is_latest)
 
     def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""
@@ -332,6 +335,7 @@ class Scanner(BaseScanner["Table"], ScanReads):
         scan_pass.open(is_read_whole=is_read_whole)
         self._passes.add(scan_pass)
         if self._spec.read_mode == AT_SNAPSHOT:
+            self._has_own_snapshot |= not self._spec.snapshot
             self._spec = replace(self._spec, snapshot=scan_pass.scan.snapshot)
         return scan_pass
 
@@ -482,7 +486,7 @@ class Scanner(BaseScanner["Table"], ScanReads):
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:
         """Return all remaining rows in memory, in a form that any Arrow library can read."""
-        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]))
+        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]), self._source())
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""

@@ -19,8 +19,8 @@
      handler may have suspended.
  G8  An atomic session sends a flush as one request, or not at all. Closing the client does not flush it, because its
      batch may be unfinished.
- G9  Closing writes no operation over a row that has changed since the session was last used, if the session has failed
-     or is a manual one that its client closes (table/newer_rows.py). flush() writes all operations.
+ G9  If the session's last call has failed, closing writes no operation that would undo a later change of its row
+     (table/newer_rows.py). flush() writes all operations.
 Threads may share a session.
 """
 from __future__ import annotations
@@ -50,7 +50,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of
-from kudu_storage.table.newer_rows import Unsent, keys_of_newer_rows
+from kudu_storage.table.newer_rows import Unsent, outdated
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
@@ -239,6 +239,9 @@ class Session:
             raise statuses.cluster_error(statuses.ILLEGAL_STATE, "this operation has already been applied",
                                          advice="create a new operation for each row")
         _require_key(op)
+        if op._changes is not None and op._changes.unchanged is not None:
+            op.is_applied = True
+            return
         if self._mode == "sync":
             self._apply_now(op)
             return
@@ -291,15 +294,14 @@ class Session:
 
     def close(self) -> None:
         """Flush for the last time, as the end of a `with` block does. A session holds nothing else."""
-        if self._has_failed or sys.exception() is not None:
-            self.keep_newer_rows()
+        self.keep_newer_rows()
         self.flush()
 
     def keep_newer_rows(self) -> None:
         """Drop the operations that closing must not write (G9). For internal use."""
         self._own()
         with uninterrupted, self._lock:
-            if self._mode != "manual" or self._is_atomic or self._sent:
+            if not self._has_failed or self._mode != "manual" or self._is_atomic or self._sent:
                 return
             gathering, by_table = self._gathering, self._gathering.operations()
         kept = [op for operations in by_table for op in self._without_newer_rows(operations)]
@@ -312,12 +314,12 @@ class Session:
     def _without_newer_rows(self, operations: list[WriteOperation]) -> list[WriteOperation]:
         table = operations[-1].table
         keys = [tuple(op.row.values[:table.info.client_schema.key_column_count]) for op in operations]
-        unsent = [Unsent(op.op, key, [column.name for column, value in zip(op.row.schema, op.row.values, strict=True)
-                                      if value is not UNSET and not column.is_key])
-                  for op, key in zip(operations, keys, strict=True) if op.condition is None and UNSET not in key]
-        newer = keys_of_newer_rows(unsent, self._used_at,
-                                   lambda wanted, at: table.get_many(wanted, at=at, timeout=self._timeout_s))
-        return [op for op, key in zip(operations, keys, strict=True) if key not in newer]
+        unsent = {op: Unsent(op.op, key, [one.name for one, value in zip(op.row.schema, op.row.values, strict=True)
+                                          if value is not UNSET and not one.is_key])
+                  for op, key in zip(operations, keys, strict=True) if op.condition is None and UNSET not in key}
+        dropped = outdated(unsent, self._used_at,
+                           lambda wanted, at: table.get_many(wanted, at=at, timeout=self._timeout_s))
+        return [op for op in operations if op not in dropped]
 
     def __enter__(self) -> Self:
         return self
@@ -487,6 +489,10 @@ class Session:
             if batch.has_outcome:           # its write was cancelled, and _end_of() has noted that
                 return
             batch.has_outcome = True
+            failed = {id(error._operation) for error in errors}
+            for op in () if errors and self._is_atomic else batch.operations[:batch.rows.count]:
+                if op._changes is not None and id(op) not in failed:
+                    op._changes.confirm()
             room = ERRORS_MAX - len(self._errors)
             self._errors += errors[:room]
             self._overflowed |= len(errors) > room

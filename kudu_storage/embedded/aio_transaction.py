@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from functools import partial
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, NoReturn, Self, TypeVar
 
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.embedded.aio_threads import Threads
@@ -14,6 +14,7 @@ from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncTableMethods
 from kudu_storage.table.operations import Record, WriteOperation, detached
 from kudu_storage.table.predicates import Column, Predicates
@@ -83,8 +84,21 @@ class AsyncTransaction:
         return self._write(self._transaction.apply, operation)
 
     def _prepared(self, record: Record, kind: RowOp, expect: Mapping[str, Any] | None = None) -> Any:
-        """The copy that the transaction's thread gets of a dataclass would not know its row."""
-        return prepared(record, kind, self._transaction._backend.identity, expect)
+        """The copy that the transaction's thread gets of an object would not know its row. Its errors abort there."""
+        def refuse(_: Schema) -> NoReturn:
+            raise refusal
+
+        if not self._is_open:
+            return record
+        try:
+            changes = prepared(record, kind, self._transaction._schema, self._transaction._backend.identity, expect)
+        except InvalidArgument as error:
+            refusal = error
+            return refuse
+        if changes is record:
+            return record
+        changes.update(detached(dict(changes)))
+        return lambda _: changes
 
     def _write(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         def forget(done: asyncio.Future[_T]) -> None:

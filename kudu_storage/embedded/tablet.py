@@ -531,7 +531,10 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         return Transaction(self, self._writable, None if timeout is None else seconds(timeout))
 
     def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> None:
-        write_record(self._backend, kind, record, expect, timeout)
+        if type(record) is tuple or type(record) is dict:       # They need no confirmation.
+            write_record(self._backend, kind, record, expect, timeout)
+        else:
+            super()._write(kind, record, expect, timeout)
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:

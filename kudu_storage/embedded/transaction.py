@@ -13,8 +13,7 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
-from kudu_storage.schema.origins import Prepared
-from kudu_storage.schema.records import prepared
+from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record
@@ -51,6 +50,7 @@ class Transaction(GuardedBlock):
         self._backend = backend
         self._timeout = timeout
         self._lock = StepLock("a transaction's method")
+        self._changes: list[Changes] = []       # to confirm after the commit
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def __getitem__(self, column: str | int) -> Column:
@@ -70,7 +70,9 @@ class Transaction(GuardedBlock):
              limit: int | None = None) -> ScanResult:
         """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""
         with self._lock:
-            return self._open().scan(self._tablet.scan(where, columns, limit)._request().wanted)
+            result = self._open().scan((scanner := self._tablet.scan(where, columns, limit))._request().wanted)
+        result._source = scanner._source()
+        return result
 
     # -- writing -------------------------------------------------------------------------------------------------------
     def insert(self, record: Record) -> None:
@@ -96,7 +98,7 @@ class Transaction(GuardedBlock):
     def apply(self, operation: WriteOperation) -> None:
         """Add any operation from the tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
         schema_of(operation)
-        self._write(RowOp(operation.kind), operation._cells(), operation._expected())
+        self._write(RowOp(operation.kind), operation._changes or operation._cells(), operation._expected())
 
     def _write(self, kind: RowOp, record: Any, expect: Mapping[str, Any] | None = None,
                condition: Condition | None = None) -> dict[str, Any] | None:
@@ -107,12 +109,12 @@ class Transaction(GuardedBlock):
                 if type(record) is not tuple:
                     schema = self._schema
                     given = record(schema) if callable(record) else record
-                    if type(given) is not dict:
-                        given = prepared(given, kind, self._backend.identity, expect)
-                    record = (operation := WriteOperation(kind, schema, given)).values
-                    if isinstance(given, Prepared) and given.is_unchanged and (row := staging.get(operation._key())):
-                        given.warn_if_different(row.as_dict())
-                        return None
+                    record = (operation := WriteOperation(kind, schema, given, expect, self._backend.identity)).values
+                    if (changes := operation._changes) is not None:
+                        if operation._is_needless and (row := staging.get(operation._key())):
+                            changes.warn_if_different(row.as_dict())
+                            return None
+                        self._changes.append(changes)
                 return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))
             except BaseException as error:
                 self._abort(type(error).__name__)
@@ -137,6 +139,8 @@ class Transaction(GuardedBlock):
         with self._lock:
             self._open().commit()
             self._release()     # under the lock, so that no other thread adds to a batch that is logged
+        for changes in self._changes:
+            changes.confirm()
 
     def _abort(self, cause: str) -> None:
         self._aborted_by = cause

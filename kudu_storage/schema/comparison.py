@@ -7,7 +7,6 @@ from dataclasses import replace
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text, debug_text
 from kudu_storage.schema.class_schema import declared
-from kudu_storage.schema.declarations import TEXT
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _DIFFERENCES_SHOWN = 5
@@ -57,7 +56,7 @@ def _is_optional(column: ColumnSchema) -> bool:
 def _differences(there: Schema, names: list[str], wanted: Schema, allows_added: bool) -> Iterator[str]:
     for column in wanted:
         place = there.find(column.name)
-        if place is not None and allows_added and declared(wanted, column.name).holds not in (None, TEXT):
+        if place is not None and allows_added and (declared(wanted, column.name).holds or "").startswith("JSON"):
             column = replace(column, write_default=there.columns[place].write_default)
         has = None if place is None else _text(there.columns[place])
         if has is None:

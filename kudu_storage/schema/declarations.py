@@ -14,13 +14,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
 
-TEXT, JSON, ARRAYS, OBJECTS = "text", "JSON", "JSON arrays", "JSON objects"
 _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
 _RECORD: Final = rf' ?(\{{"fields": \[{_STRING}(?:, {_STRING})*\](?:, "holds": {_STRING})?\}})\Z'
 
 
 class Declaration(NamedTuple):
-    """`names` are those of a field and its aliases. `holds` tells the kinds of string columns apart, if it is known."""
+    """`names` are those of a field and its aliases. `holds` tells the kinds of string columns apart, if it is known.
+
+    Each of its words narrows the ones before it, as in "JSON arrays of int".
+    """
 
     names: tuple[str, ...] = ()
     holds: str | None = None

@@ -21,7 +21,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, FieldType, fields_of, is_validated
 from kudu_storage.schema.field_types import require_resolved as require_resolved
-from kudu_storage.schema.object_reading import COLUMN_VALUES, MISFITS, from_json, key_of, plain_json
+from kudu_storage.schema.object_reading import COLUMN_VALUES, MISFITS, from_json, key_of, name_among, plain_json
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -29,10 +29,7 @@ if TYPE_CHECKING:
 
 def column_of(field: Field, schema: Schema) -> str:
     """Return the field's name, or an alias if the table has only that."""
-    for alias in field.aliases:
-        if schema.find(field.name) is None and schema.find(alias) is not None:
-            return alias
-    return field.name
+    return (field.aliases and name_among(field, schema.names)) or field.name
 
 
 def stored_value(field: Field, value: Any, owner: Any = None) -> Any:

@@ -2,10 +2,14 @@
 
 They may have fields that this release lacks, or know a field by its former name. A write that left those out would
 erase their values. And a release from before a rename looks only for the former name, so it would read a default.
+
+Such values belong to the very object that was read from them, wherever the program moves it. A new object has none.
 """
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -16,12 +20,14 @@ from kudu_storage.schema.field_types import (
     FieldType,
     field_infos,
     fields_of,
+    has_fields,
     is_validated,
     types_within,
     validation_paths,
 )
-from kudu_storage.schema.field_values import column_of
-from kudu_storage.schema.object_reading import members_for
+from kudu_storage.schema.field_values import column_of, to_json
+from kudu_storage.schema.object_reading import MISFITS, members_for, nested_name
+from kudu_storage.schema.origins import json_of, remember_json
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
@@ -39,28 +45,46 @@ def has_other_fields(kind: FieldType, stored: Any) -> bool:
         has_other_fields(part, item) for part, item in zip(_item_types(kind, stored), stored, strict=False))
 
 
-def with_other_fields(kind: FieldType, data: Any, stored: Any) -> Any:
-    """Return the data with the stored keys that its classes lack, and with renamed fields under their stored names."""
-    if type(data) is not type(stored) or _kind_for(kind, stored) != (kind := _kind_for(kind, data)):
-        return data
-    if kind.form == "object" and isinstance(data, dict):
-        return _merged_object(kind.cls, data, stored)
-    if kind.form == "dict" and isinstance(data, dict):
-        return {key: with_other_fields(kind.parts[1], value, stored.get(key)) for key, value in data.items()}
-    if kind.form in ("list", "tuple") and isinstance(data, list):
-        former = _former_items(data, stored) if kind.form == "list" else stored
-        return list(map(with_other_fields, _item_types(kind, data), data, former))
+def remember_other_fields(kind: FieldType, value: Any, text: str | None) -> None:
+    """Give the objects within a field's value the JSON that they were read from, if it has more than their fields."""
+    if text is not None and has_other_fields(kind, stored := json.loads(text)):
+        for nested, data in _objects_with_json(value, stored):
+            remember_json(nested, data)
+
+
+def with_other_fields(value: Any, data: Any) -> Any:
+    """Add to a value's JSON what its objects remember, with renamed fields under their stored names, and return it."""
+    for nested, own in list(_objects_with_json(value, data)):
+        if (stored := json_of(nested)) is None:
+            continue
+        # A model that allows extra fields has those that remain.
+        merged = own.copy() if _config(type(nested)).get("extra") == "allow" else stored | own
+        for field in fields_of(type(nested)):
+            if field.name in own and (names := [name for name in (field.name, *field.former_names) if name in stored]):
+                del merged[field.name]
+                merged.update(dict.fromkeys(names, own[field.name]))
+        own.clear()
+        own.update(merged)
     return data
 
 
-def _merged_object(cls: Any, data: dict[str, Any], stored: dict[str, Any]) -> dict[str, Any]:
-    keeps_extra = getattr(cls, "model_config", {}).get("extra") == "allow"      # The data has those that remain.
-    merged = data.copy() if keeps_extra else stored | data
-    for field in fields_of(cls):
-        if field.name in data and (names := [name for name in (field.name, *field.former_names) if name in stored]):
-            del merged[field.name]
-            merged.update((name, with_other_fields(field.type, data[field.name], stored[name])) for name in names)
-    return merged
+def is_as_stored(kind: FieldType, data: Any, stored: Any) -> bool:
+    """Whether the JSON of a value has only what the stored JSON has, and constant defaults for what that lacks."""
+    if _kind_for(kind, stored) != (kind := _kind_for(kind, data)):
+        return False
+    if kind.form == "object" and isinstance(data, dict) and isinstance(stored, dict):
+        fields = fields_of(kind.cls)
+        names = {name for field in fields for name in (field.name, *field.former_names)}
+        if _config(kind.cls).get("extra") == "allow" and any(
+                data.get(name, ...) != stored.get(name, ...) for name in (data.keys() | stored.keys()) - names):
+            return False
+        return all(is_as_stored(field.type, data.get(field.name), stored[name]) if (name := nested_name(field, stored))
+                   else data.get(field.name) == to_json(field.type, field.default) for field in fields)
+    if kind.form == "dict" and isinstance(data, dict) and isinstance(stored, dict):
+        return list(data) == list(stored) and all(is_as_stored(kind.parts[1], data[key], stored[key]) for key in data)
+    if kind.form in ("list", "tuple") and isinstance(data, list) and isinstance(stored, list):
+        return len(data) == len(stored) and all(map(is_as_stored, _item_types(kind, data), data, stored))
+    return bool(data == stored) if kind.cls is float else json_text(data) == json_text(stored)
 
 
 def with_former_names(cls: Any, schema: Schema, row: dict[str, Any]) -> dict[str, Any]:
@@ -97,13 +121,20 @@ def _fields_with_renames(cls: Any) -> list[Field]:
 
 @lru_cache(maxsize=512)
 def _renames(cls: Any) -> list[tuple[str, str]]:
-    """Return pairs of a former and a present name. What an alias generator makes is no former name."""
-    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
-    if config.get("extra") in ("allow", "forbid"):      # The copy would be an extra field.
-        return []
+    """Return pairs of a former and a present name."""
     infos = field_infos(cls) if is_validated(cls) else {}
     return [(former, field.name) for field in fields_of(cls) for former in field.former_names
-            if field.name not in infos or infos[field.name].alias_priority != 1]
+            if field.name not in infos or not _is_for_an_api(field.name, infos[field.name])]
+
+
+def _is_for_an_api(name: str, info: Any) -> bool:
+    """Whether a field's alias comes from a generator, or is its only one and spells its name in another style."""
+    return info.alias_priority == 1 or (isinstance(alias := info.validation_alias, str)
+                                        and re.sub(r"[\W_]", "", alias).lower() == name.replace("_", "").lower())
+
+
+def _config(cls: Any) -> Mapping[str, Any]:
+    return getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
 
 
 def _add_copies(kind: FieldType, data: Any) -> None:
@@ -111,9 +142,11 @@ def _add_copies(kind: FieldType, data: Any) -> None:
     if kind.form == "object" and isinstance(data, dict):
         for field in fields_of(kind.cls):
             _add_copies(field.type, data.get(field.name))
+        # A second name would be an extra field, so a model that allows or forbids those keeps only the first.
+        takes_copies = _config(kind.cls).get("extra") not in ("allow", "forbid")
         for former, name in _renames(kind.cls):
             if name in data:
-                data.setdefault(former, data[name])
+                data.setdefault(former, data[name] if takes_copies else data.pop(name))
     elif kind.form == "dict" and isinstance(data, dict):
         for value in data.values():
             _add_copies(kind.parts[1], value)
@@ -135,14 +168,29 @@ def _item_types(kind: FieldType, items: list[Any]) -> tuple[FieldType, ...]:
     return kind.parts * len(items) if kind.form == "list" else kind.parts
 
 
-def _former_items(items: list[Any], stored: list[Any]) -> list[Any]:
-    """Return the stored item of each, or None. An unchanged item may have moved, and a changed one has its place."""
-    left = dict(enumerate(stored))
-    found = {place: left.pop(place) for place, item in enumerate(items) if place in left and _agrees(item, left[place])}
-    for place, item in enumerate(items):
-        if place not in found and (former := next((at for at in left if _agrees(item, left[at])), None)) is not None:
-            found[place] = left.pop(former)
-    return [found.get(place, left.get(place) if len(items) == len(stored) else None) for place in range(len(items))]
+def _objects_with_json(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+    """Yield each object within a value that was just made from the JSON, or the reverse, with its part of that."""
+    if getattr(value, "__pydantic_root_model__", False):
+        yield from _objects_with_json(value.root, data)
+    elif has_fields(type(value)) and isinstance(data, dict):
+        for field in fields_of(type(value)):
+            if field.type.is_json and (name := nested_name(field, data)) is not None:
+                yield from _objects_with_json(getattr(value, field.name, None), data[name])
+        yield value, data
+    elif isinstance(value, Mapping) and isinstance(data, dict):
+        yield from _objects_with_json(list(value.values()), list(data.values()))
+    elif isinstance(value, list | tuple | set | frozenset) and isinstance(data, list):
+        for place, item in enumerate(value):
+            found = data[place:place + 1]
+            if has_fields(type(item)):      # A set has no order, and a validator may sort or filter a list.
+                try:
+                    own = to_json(FieldType("object", type(item)), item)
+                except MISFITS:
+                    continue
+                if not (found and _agrees(own, found[0])):
+                    found = [one for one in data if _agrees(own, one)]
+            if len(found) == 1:
+                yield from _objects_with_json(item, found[0])
 
 
 def _agrees(data: Any, stored: Any) -> bool:

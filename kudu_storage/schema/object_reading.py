@@ -14,7 +14,7 @@ from decimal import Context, Decimal
 from functools import lru_cache, partial
 from itertools import repeat, takewhile
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, Unsupported
@@ -30,10 +30,8 @@ from kudu_storage.schema.field_types import (
     types_within,
     validation_paths,
 )
-from kudu_storage.schema.origins import Source, remember
 from kudu_storage.schema.plain_values import plain_value
 
-_Object = TypeVar("_Object")
 Reader = Callable[[Any], Any]
 MISFITS: Final = (ValueError, TypeError, ArithmeticError, RecursionError)
 COLUMN_VALUES: Final = (str, bytes, int, float, Decimal, datetime.date, UUID)
@@ -69,6 +67,10 @@ class RowLayout:
             self.positions.update((name, position) for position, name in enumerate(names) if name in extra)
         if not self.positions:
             raise InvalidArgument(f"no field of {cls.__name__} is among the columns {', '.join(names)}")
+        # pydantic leaves no trace of an assignment that it validates. A frozen class has none.
+        self.notes_assignments = not cls.model_config.get("validate_assignment") if is_model(cls) \
+            else not hasattr(cls, "__dataclass_params__") or cls.__dataclass_params__.frozen
+        self.watched = [*(() if self.notes_assignments else self.positions), *self.unread]      # see origins.py
         self._is_positional = list(self.positions) == _positional_fields(cls)
         self._construct = _constructor(cls, frozenset(extra))
 
@@ -105,15 +107,6 @@ def layout_of(cls: Any, names: Sequence[str]) -> RowLayout:
 
 
 _layout_of: Final = lru_cache(maxsize=512)(RowLayout)
-
-
-def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]], source: Source
-               ) -> list[_Object]:
-    """Return an object for each row, which it remembers. Raises as `RowLayout.objects()` does."""
-    layout = layout_of(cls, names)
-    objects = layout.objects(rows, source.key)
-    remember(objects, rows, layout, source)
-    return objects
 
 
 def name_among(field: Field, names: Container[str]) -> str | None:
@@ -226,7 +219,7 @@ def from_json(kind: FieldType, data: Any) -> Any:
         case "object" if isinstance(data, dict):
             convert = _from_json_if_known if is_validated(kind.cls) else from_json
             return _constructor(kind.cls)({one.name: convert(one.type, data[name]) for one in fields_of(kind.cls)
-                                           if (name := _nested_name(one, data)) is not None})
+                                           if (name := nested_name(one, data)) is not None})
         case "union":
             for member in members_for(kind, data):
                 with suppress(*MISFITS):
@@ -259,9 +252,9 @@ def _distance(data: dict[str, Any], member: FieldType) -> tuple[bool, int]:
             len(data.keys() - {one.name for one in fields}))
 
 
-def _nested_name(field: Field, data: dict[str, Any]) -> str | None:
-    """JSON may have a renamed field under several names. Only the oldest is kept up to date by all releases."""
-    return next((name for name in (*reversed(field.former_names), field.name, *field.aliases) if name in data), None)
+def nested_name(field: Field, data: dict[str, Any]) -> str | None:
+    """JSON may have a renamed field under several names. Only the first is kept up to date by all releases."""
+    return next((name for name in (*field.former_names, field.name, *field.aliases) if name in data), None)
 
 
 def key_of(kind: FieldType, text: str) -> Any:

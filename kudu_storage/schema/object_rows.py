@@ -1,14 +1,16 @@
-"""The row that stands for a dataclass, a named tuple or a pydantic model in a write. Pure."""
+"""The rows that stand for dataclasses, named tuples and pydantic models, in a read and in a write. Pure."""
 from __future__ import annotations
 
-from collections.abc import Set
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence, Set
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model, is_validated, types_within
 from kudu_storage.schema.field_values import column_of, serialized, stored_value
-from kudu_storage.schema.object_reading import MISFITS
+from kudu_storage.schema.nested_fields import remember_other_fields
+from kudu_storage.schema.object_reading import MISFITS, layout_of
+from kudu_storage.schema.origins import Source, remember
 from kudu_storage.schema.round_trips import (
     Written,
     check_cells,
@@ -20,6 +22,23 @@ from kudu_storage.schema.round_trips import (
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
 
+_Object = TypeVar("_Object")
+
+
+def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]], source: Source | None
+               ) -> list[_Object]:
+    """Return an object for each row, which it remembers if it has a source. Raises as `RowLayout.objects()` does."""
+    layout = layout_of(cls, names)
+    objects = layout.objects(rows, () if source is None else source.key)
+    if source is None:
+        return objects
+    remember(objects, rows, layout, source)
+    for field in layout.json_fields:
+        if field.name in layout.positions and any(kind.form == "object" for kind in types_within([field.type])):
+            for made, row in zip(objects, rows, strict=True):
+                remember_other_fields(field.type, getattr(made, field.name, None), row[layout.positions[field.name]])
+    return objects
+
 
 def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]:
     """Return an object's values by column name. With `only`, it has just these fields and the key."""
@@ -28,7 +47,7 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
               for name, value in (getattr(record, "model_extra", None) or {}).items()
               if only is None or name in only or name in schema.primary_keys()}
     for field in fields_of(type(record)):
-        name = column_of(field, schema) if field.aliases else field.name
+        name = column_of(field, schema)
         column = None if (position := schema.find(name)) is None else schema.columns[position]
         if only is None or field.name in only or (column is not None and column.is_key):
             if name in values:

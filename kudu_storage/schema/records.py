@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.origins import UNREAD_FIELDS, Prepared, origin_of
+from kudu_storage.schema.origins import UNREAD_FIELDS, origin_of
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -35,7 +35,7 @@ class Model(Protocol):
     def model_fields_set(self) -> set[str]: ...
 
 
-Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | Prepared | None
+Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | None
 _SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, Decimal, datetime.date, datetime.datetime})
 
 
@@ -46,8 +46,8 @@ def is_object(record: object) -> bool:
         and not isinstance(record, Mapping | Sequence)
 
 
-def prepared(record: Any, kind: RowOp, table: Hashable, expect: object = None) -> Any:
-    """Return the record for a write to this table: a Prepared if it is an object that was read, or else itself."""
+def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: object = None) -> Any:
+    """Return the record for a write to this table: its Changes if it is an object that was read, or else itself."""
     if type(record) in (dict, tuple, list) or (verb := kind._name_.removesuffix("_IGNORE")) == "DELETE":
         return record
     if (origin := origin_of(record)) is None:
@@ -56,7 +56,7 @@ def prepared(record: Any, kind: RowOp, table: Hashable, expect: object = None) -
         return record
     if origin.source.table != table and not origin.layout.unread:
         return record
-    return _write_back().WriteBack(record, origin, verb, table, expect)
+    return _write_back().changes_of(record, origin, kind, schema, table, expect)
 
 
 @cache
@@ -75,8 +75,6 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
         if record and type(record[0]) not in _SCALARS and _is_row(record[0], schema):
             raise WrongType("a list of rows is not a valid record", advice="insert_many(), upsert_many() or the like")
         return record
-    if isinstance(record, Prepared):
-        return record.values(schema)
     verb = None if kind is None else kind._name_.removesuffix("_IGNORE")
     if verb == "DELETE":
         return key_by_name(record, schema)

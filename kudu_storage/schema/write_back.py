@@ -1,213 +1,177 @@
 """Which fields a write takes from an object that was read. Pure.
 
-B1  An update of the row that the object came from takes the fields that the program has changed or assigned, and those
-    that it expects. Any other write takes all fields that were read.
-B2  A field that was not read has only its default. Unless the program has changed it, no update takes it, and no upsert
+B1  An update of the row that the object came from takes the fields that have changed, and those that it expects. Any
+    other write takes all fields that were read.
+B2  A field has changed if it may have been assigned, or if its value is not that of its cell, whether the program or a
+    validator has made it so. A field that was sent has changed until that write is confirmed, so a retry takes it.
+B3  A field that was not read has only its default. Unless the program has set it, no update takes it, and no upsert
     replaces a value of the object's own row with it.
-B3  A field that was sent counts as changed until that write is confirmed, so a retry takes it again.
-B4  JSON that goes back into its row keeps what another release of the class has stored in it.
+B4  A nested object that was read keeps what another release of its class has stored in its JSON.
 """
 from __future__ import annotations
 
-import copy
+import enum
 import json
-from collections.abc import Hashable, Mapping, Set
-from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Hashable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model
 from kudu_storage.schema.field_values import column_of, stored_value
-from kudu_storage.schema.nested_fields import has_other_fields, with_former_names, with_other_fields
+from kudu_storage.schema.nested_fields import has_other_fields, is_as_stored, with_former_names, with_other_fields
+from kudu_storage.schema.object_reading import MISFITS, reader_of
 from kudu_storage.schema.object_rows import given_fields, row_of
-from kudu_storage.schema.origins import UNREAD_FIELDS, Origin, Prepared, Receipt, assigned_fields, forget_assignments
+from kudu_storage.schema.origins import UNREAD_FIELDS, Changes, Origin, Receipt
 from kudu_storage.schema.plain_values import is_nan
-from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.round_trips import check_unchanged_default
+from kudu_storage.schema.row_codec import RowOp
 
 if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema, Schema
-
-_UNKNOWN: Final = object()      # It stands for a value that cannot be stored.
+    from kudu_storage.schema.schema import Schema
 
 
-class WriteBack(Prepared):
-    """One write of an object that has an origin. `verb` is "INSERT", "UPSERT" or "UPDATE"."""
+def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, table: Hashable, expect: object) -> Changes:
+    """Return the values for one write of an object, and note them in its origin as sent. Raises InvalidArgument."""
+    layout, source = origin.layout, origin.source
+    extra = getattr(record, "model_extra", None) or ()
+    fields = layout.fields | {name: Field(name, ANY, False, None) for name in extra}
+    key = [fields.get(name) for name, position in layout.positions.items() if layout.names[position] in source.key]
+    is_own_row = table == source.table and len(key) == len(source.key) and all(
+        field is not None and _is_cell(field, stored_value(field, getattr(record, field.name), record),
+                                       origin.row[layout.positions[field.name]]) for field in key)
+    is_tracked, is_update = is_own_row and source.is_latest, kind in (RowOp.UPDATE, RowOp.UPDATE_IGNORE)
 
-    def __init__(self, record: Any, origin: Origin, verb: str, table: Hashable, expect: object) -> None:
-        self._record, self._origin, self._verb = record, origin, verb
-        self._expected = set(expect) if expect is not None and isinstance(expect, Mapping) else set()
-        layout, source = origin.layout, origin.source
-        self._fields = layout.fields
-        if extra := getattr(record, "model_extra", None):
-            self._fields = self._fields | {name: Field(name, ANY, False, None) for name in extra}
-        changed = self._changed = self._changed_values()
-        key = {name for name, position in layout.positions.items() if layout.names[position] in source.key}
-        self._is_own_row = table == source.table and len(key) == len(source.key) and key.isdisjoint(changed)
-        for name in (assigned := assigned_fields(record)) - key:
-            if name in self._fields and name not in changed:
-                changed[name] = _stored(self._fields[name], record)
-        self._unread = [self._fields[name] for name in layout.unread if name not in changed]
-        if self._is_own_row:
-            self.is_unchanged = verb == "UPDATE" and not changed and not self._expected
-            self.receipt = Receipt(changed)
-            origin.receipts.update(dict.fromkeys(changed, self.receipt))       # B3
-            if assigned:
-                forget_assignments(record)
+    taken = given_fields(record) if is_update and not is_tracked and is_model(layout.cls) else set(fields)
+    if is_update or (is_own_row and kind.is_upsert):
+        taken -= {name for name in layout.unread if _is_left_out(record, origin, fields[name], schema, is_update)}
+    changes = Changes(row_of(record, schema, taken))
+    columns = {name: column for name in taken if (column := column_of(fields[name], schema)) in changes}
+    if is_tracked:
+        changed = {name: (_held(fields[name], record), changes[column]) for name, column in columns.items()
+                   if column not in source.key and _has_changed(record, origin, fields[name], changes[column])}
+        receipt = Receipt(changed)
+        origin.receipts.update(dict.fromkeys(changed, receipt))
+        if kind is not RowOp.INSERT_IGNORE:     # It also succeeds if it writes nothing.
+            changes.receipt = receipt
+        if is_update and (changed or expect):
+            expected = {position_of_field(schema, name) for name in expect} if isinstance(expect, Mapping) else set()
+            for name, column in columns.items():
+                if name not in changed and column not in source.key and schema.find(column) not in expected:
+                    del changes[column]
+        elif is_update:
+            changes.unchanged = {column: _last_known(origin, name)[1] for name, column in columns.items()}
+    for field in layout.json_fields:
+        if changes.get(column := column_of(field, schema)) is not None:
+            changes[column] = _with_other_fields(record, origin, field, changes[column])
+    with_former_names(layout.cls, schema, changes)
+    return changes
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> WriteBack:
-        copied = copy.copy(self)
-        copied._record = copy.deepcopy(self._record, memo)
-        return copied
 
-    # -- what has changed ----------------------------------------------------------------------------------------------
-    def _changed_values(self) -> dict[str, Any]:
-        """Return the values to store of the fields that have changed. Most of the others still hold their cells."""
-        record, origin, changed = self._record, self._origin, {}
-        positions, row, receipts = origin.layout.positions, origin.row, origin.receipts
-        for name, field in self._fields.items():
-            if name in positions and name not in receipts and getattr(record, name, _UNKNOWN) is row[positions[name]]:
-                continue
-            if not self._is_as_stored(field, value := _stored(field, record)):
-                changed[name] = value
-        return changed
-
-    def _is_as_stored(self, field: Field, value: Any) -> bool:
-        origin, layout = self._origin, self._origin.layout
-        if value is _UNKNOWN:
-            return False
-        if (receipt := origin.receipts.get(field.name)) is not None:
-            return receipt.is_confirmed and _is_same(value, receipt.values[field.name])
-        if (position := layout.positions.get(field.name)) is not None:
-            # The cell may be another form of the value, such as the JSON of an earlier release.
-            return _is_same(value, origin.row[position]) or _is_same(value, self._as_read(field))
-        if field.name not in layout.unread:
-            return False
-        got = origin.row[len(layout.names) + layout.unread.index(field.name)]
-        if not _is_same(getattr(self._record, field.name), got):
-            return False
-        if not field.type.is_json or field.factory is not None or value in (None, "[]", "{}"):
-            return True
-        # It is the same object, but may have been changed in place.
-        return _is_same(value, self._as_read(field))
-
-    def _as_read(self, field: Field) -> Any:
-        """Return what a write would have stored for the field right after the read."""
-        layout = self._origin.layout
-        if layout.is_validated:
-            return _stored(field, self._pristine)
-        if field.name not in layout.positions:
-            return stored_value(field, field.default)
-        return self._read_and_stored(field, self._origin.row[layout.positions[field.name]])
-
-    @cached_property
-    def _pristine(self) -> Any:
-        return self._object_of(self._origin.row)
-
-    def _object_of(self, row: tuple[Any, ...]) -> Any:
-        try:
-            return self._origin.layout.objects([row])[0]
-        except Exception:       # A validator may raise anything, and depend on the time.
-            return None
-
-    def _read_and_stored(self, field: Field, cell: Any) -> Any:
-        """A plain dataclass is not constructed again, because its `__post_init__()` may have effects."""
-        layout, row = self._origin.layout, self._origin.row
-        if layout.is_validated:
-            position = layout.positions[field.name]
-            return _stored(field, self._object_of((*row[:position], cell, *row[position + 1:])))
-        try:
-            return stored_value(field, layout.readers[field.name](cell) if field.name in layout.readers else cell)
-        except InvalidArgument:
-            return _UNKNOWN
-
-    def warn_if_different(self, row: Mapping[str, Any]) -> None:
-        origin, layout = self._origin, self._origin.layout
-        known = {layout.names[position]: origin.row[position] for name, position in layout.positions.items()
-                 if name not in origin.receipts}
-        known.update((field.name, _stored(field, self._record)) for field in self._unread)
-        if any(_differs(value, row[name]) for name, value in known.items() if name in row):
-            warn_caller(f"the update writes nothing, because the {layout.cls.__name__} is unchanged since it was read, "
-                        "although its row has other values; to store values whatever was read, write a dict of them")
-
-    # -- what is written -----------------------------------------------------------------------------------------------
-    def values(self, schema: Schema) -> dict[str, Any]:
-        record, is_update = self._record, self._verb == "UPDATE"
-        layout, is_partial = self._origin.layout, is_update and self._is_own_row and not self.is_unchanged
-        left_out = {field.name for field in self._unread if self._leaves_out(field, schema)}
-        only: Set[str] | None = self._fields.keys() - left_out if left_out else None
-        if is_update and not self._is_own_row and is_model(layout.cls):
-            only = given_fields(record) - left_out
-        elif is_partial and not (layout.is_validated or self._expected):        # Validators must see all that was read.
-            only = self._changed.keys()
-        values = row_of(record, schema, only)
-        if is_partial:
-            taken = self._expected.union(schema.primary_keys(),
-                                         [column_of(self._fields[name], schema) for name in self._changed])
-            values = {name: value for name, value in values.items() if name in taken}
-        for field in layout.json_fields if self._is_own_row else ():
-            if (text := values.get(column := column_of(field, schema))) is not None:
-                values[column] = self._with_other_fields(field, text)
-        return with_former_names(layout.cls, schema, values)
-
-    def _leaves_out(self, field: Field, schema: Schema) -> bool:
-        """Apply B2 to a field that was neither read nor assigned. Raises InvalidArgument."""
-        position = schema.find(column_of(field, schema))
-        if self._verb == "INSERT" or (column := None if position is None else schema.columns[position]) is None:
-            return self._verb == "UPDATE"
-        if self._verb == "UPSERT" and not self._is_own_row:
-            # The row may be its own if its table is unknown. A new row gets the same value either way.
-            return self._origin.source.table is None and _is_default(column, _stored(field, self._record))
-        if field.factory is not None and field.type.is_json:
-            check_unchanged_default(self._record, field)
-        if self._verb == "UPSERT" and not column.nullable and column.write_default is None:
-            raise InvalidArgument(f"field {field.name!r} of this {type(self._record).__name__} was not read, so an "
-                                  "upsert would replace its stored value with a default",
-                                  advice="update(), or a scan that includes its column")
+# -- what has changed (B2) ---------------------------------------------------------------------------------------------
+def _has_changed(record: Any, origin: Origin, field: Field, value: Any) -> bool:
+    receipt = origin.receipts.get(field.name)
+    if not (field.name in origin.layout.positions if receipt is None else receipt.is_confirmed):
         return True
+    held, cell = _last_known(origin, field.name)
+    if not origin.layout.notes_assignments and (not _holds(field, record, held) or _is_shared(record, field)):
+        return True
+    return not _is_cell(field, value, cell)
 
-    def _with_other_fields(self, field: Field, text: str) -> str:
-        """Apply B4, unless the class would then read other values than the object has."""
-        position = self._origin.layout.positions.get(field.name)
-        if position is None or (cell := self._origin.row[position]) in (None, text) \
-                or not has_other_fields(field.type, stored := json.loads(cell)):
-            return text
-        merged = json_text(with_other_fields(field.type, json.loads(text), stored))
-        return merged if self._read_and_stored(field, merged) == text else text
+
+def _last_known(origin: Origin, name: str) -> tuple[Any, Any]:
+    """Return what a field held when it was last read or sent, and its cell."""
+    if (receipt := origin.receipts.get(name)) is not None:
+        return receipt.fields[name]
+    return origin.held(name), origin.row[origin.layout.positions[name]]
+
+
+def _held(field: Field, record: Any) -> Any:
+    """Return what `remember()` keeps of a field."""
+    value = getattr(record, field.name, None)
+    return id(value) if field.type.is_json else value
+
+
+def _holds(field: Field, record: Any, held: Any) -> bool:
+    return bool(_held(field, record) == held) if field.type.is_json else _held(field, record) is held
+
+
+def _is_shared(record: Any, field: Field) -> bool:
+    """Whether Python has just one object for the field's value, so that assigning it again leaves no trace."""
+    value = getattr(record, field.name, None)
+    return value is None or isinstance(value, bool | enum.Enum) or (type(value) is int and -5 <= value <= 256) \
+        or (type(value) in (str, bytes) and len(value) < 2) or (type(value) is tuple and not value)
+
+
+def _is_cell(field: Field, value: Any, cell: Any) -> bool:
+    """Whether a value to store is the cell's, perhaps in another form. This runs no validator."""
+    if value is None or cell is None:
+        return value is cell
+    with suppress(*MISFITS):
+        if value == cell or (is_nan(value) and is_nan(cell)):
+            return True
+        if field.type.is_json:
+            return is_as_stored(field.type, json.loads(value), json.loads(cell))
+        return (read := reader_of(field.type)) is not None and bool(value == stored_value(field, read(cell)))
+    return False
+
+
+# -- fields that were not read (B3) ------------------------------------------------------------------------------------
+def _is_left_out(record: Any, origin: Origin, field: Field, schema: Schema, is_update: bool) -> bool:
+    """Raises InvalidArgument if the field can be neither written nor left out."""
+    if _is_set(record, origin, field):
+        return False
+    if (position := schema.find(column_of(field, schema))) is None:
+        return is_update
+    if field.factory is not None and field.type.is_json:
+        check_unchanged_default(record, field)
+    if not is_update and not (column := schema.columns[position]).nullable and column.write_default is None:
+        raise InvalidArgument(f"field {field.name!r} of this {type(record).__name__} was not read, so an upsert would "
+                              "replace its stored value with a default",
+                              advice="update(), or a scan that includes its column")
+    return True
+
+
+def _is_set(record: Any, origin: Origin, field: Field) -> bool:
+    if (name := field.name) in origin.receipts or not _holds(field, record, origin.held(name)):
+        return True
+    value = getattr(record, name, None)
+    if field.type.is_json and field.factory is None and value != field.default:     # It was changed in place.
+        return True
+    if is_model(cls := type(record)):
+        return value is field.default and name in record.model_fields_set and not origin.layout.notes_assignments
+    return name in getattr(record, "__dict__", ()) and value is getattr(cls, name, ...)
 
 
 def warn_of_unread_fields(record: Any, verb: str, table: Hashable) -> None:
-    """Warn if an object without an origin may have come from a scan of some columns, against B2."""
+    """Warn if an object without an origin may have come from a scan of some columns."""
     cls: Any = type(record)
     if verb == "UPSERT" and cls.__weakrefoffset__ and not cls.__dataclass_params__.frozen:
         return      # Its class is changed in place and has origins, so this object is most likely new.
     unread = UNREAD_FIELDS[table, cls]
     if names := [field.name for field in fields_of(cls) if field.name in unread
-                 and (field.factory is not None or _is_same(getattr(record, field.name), field.default))]:
+                 and (field.factory is not None or (getattr(record, field.name) == field.default) is True)]:
         warn_caller(f"this write stores {', '.join(names)}, which a scan of some columns has left at the default in "
                     f"other {cls.__name__} objects; if this one stems from them, write a dict of its changes instead")
 
 
-def _stored(field: Field, record: Any) -> Any:
-    """The write itself reports a value that cannot be stored."""
+# -- nested objects (B4) -----------------------------------------------------------------------------------------------
+def _with_other_fields(record: Any, origin: Origin, field: Field, text: str) -> str:
+    """Return the text as it is if the class would otherwise read other values than the object has."""
+    layout, row = origin.layout, origin.row
+    position = layout.positions.get(field.name)
+    if position is None or row[position] is None or not has_other_fields(field.type, json.loads(row[position])):
+        return text
+    merged = json_text(with_other_fields(getattr(record, field.name), json.loads(text)))
     try:
-        extra = (field.type is ANY and getattr(record, "model_extra", None)) or {}
-        return stored_value(field, extra[field.name] if field.name in extra else getattr(record, field.name), record)
-    except (InvalidArgument, AttributeError):
-        return _UNKNOWN
-
-
-def _is_same(value: Any, other: Any) -> bool:
-    return value is other or (type(value) is type(other) and (value == other) is True)
-
-
-def _differs(value: Any, cell: Any) -> bool:
-    return value != cell and not (is_nan(value) and is_nan(cell))
-
-
-def _is_default(column: ColumnSchema, value: Any) -> bool:
-    if value is None or value is _UNKNOWN:
-        return value is None and column.nullable and column.write_default is None
-    return column.write_default is not None and any_cell_of(column, value) == column.write_default
+        if layout.is_validated:
+            owner = layout.objects([(*row[:position], merged, *row[position + 1:])])[0]
+            found = stored_value(field, getattr(owner, field.name), owner)
+        else:       # A plain dataclass is not constructed again, because its __post_init__() may have effects.
+            found = stored_value(field, layout.readers[field.name](merged))
+    except Exception:       # A validator may raise anything.
+        return text
+    return merged if found == text else text

@@ -13,7 +13,7 @@ from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.origins import Prepared, Source
+from kudu_storage.schema.origins import Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
@@ -36,7 +36,7 @@ from kudu_storage.table.result import (
 )
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import RowRequest, TableBase
+from kudu_storage.table.row_writes import TableBase
 from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
@@ -123,12 +123,12 @@ class AsyncScanReads:
         return self._batches(ColumnBlock.to_tuples)
 
     def __aiter__(self) -> AsyncIterator[ScanResult]:
-        return self._batches(lambda block: ScanResult(block.schema, [block]))
+        return self._batches(lambda block: ScanResult(block.schema, [block], self._source()))
 
     async def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
         blocks = await self._read_all(self.blocks(), lambda block: [block])
-        return ScanResult(blocks[0].schema if blocks else self.schema, blocks)
+        return ScanResult(blocks[0].schema if blocks else self.schema, blocks, self._source())
 
     async def read_all_tuples(self) -> list[tuple[Any, ...]]:
         """Return all rows as a list of tuples."""
@@ -143,17 +143,17 @@ class AsyncScanReads:
 
     async def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
-        return await self._read_all(self._batches(rows_of), iter)
+        return await self._read_all(self._batches(lambda block: rows_of(block, self._source())), iter)
 
     async def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         objects: list[_Object] = []
-        pacer, source, result = Pacer(), self._source(), await self.to_arrow()
+        pacer, result = Pacer(), await self.to_arrow()
         with self._position_held():
             for block in result.blocks:
                 rows = block.to_tuples()
                 for first in range(0, len(rows), _OBJECTS_AT_ONCE):
-                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE], source)
+                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE], result._source)
                     if pacer.is_due():
                         await pacer.pause()
         return objects
@@ -215,7 +215,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                          timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = await self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
-        return object_of(cls, row, self._identity if at is None else None, self._write_schema)
+        return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
 
     async def get_many(self, keys: Iterable[Any], *, at: At = None,
                        timeout: Duration | None = None, linearizable: bool = False) -> list[Row | None]:
@@ -260,24 +260,12 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
         """The work must not queue a write, which would wait for it."""
         return in_turn(self._write_queue, work, timeout)
 
-    async def _rows_for_write(self, keys: list[tuple[Any, ...]], timeout: Duration | None) -> list[Row | None]:
-        """For a write, None stands for the table's default timeout."""
-        return await (self.get_many(keys) if timeout is None else self.get_many(keys, timeout=timeout))
+    def _write_needless(self, operation: WriteOperation, timeout: Duration | None) -> Awaitable[None]:
+        async def write() -> None:
+            await self._send_list(RowList.of_unchanged(self, operation), timeout)
 
-    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> Awaitable[None]:
-        async def require_row() -> None:
-            if (row := (await self._rows_for_write([operation._key()], timeout))[0]) is not None:
-                changes.warn_if_different(row.as_dict())
-                return
-            request = RowRequest(self._new_batch(operation.schema))
-            request.add(operation)
-            if isinstance(outcome := (await queue.send(request, seconds(timeout))).get(0), Exception):
-                raise outcome
-
-        queue = self._write_queue()
-        if not changes.is_unchanged:
-            return queue.write(operation, seconds(timeout))
-        return start_task(self._in_turn(require_row, timeout), queue.loop, name="write rows")
+        loop = self._write_queue().loop
+        return start_task(self._in_turn(write, timeout), loop, name="write rows")
 
     @coroutine_function
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
@@ -375,18 +363,19 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
         return self._write_list(RowList(self, RowOp.DELETE, records), timeout)
 
     def _write_list(self, rows: RowList, timeout: Duration | None) -> Coroutine[Any, Any, int]:
-        async def write() -> int:
-            pacer = Pacer()
-            for record in rows.records:
-                rows.encode(record)
-                if pacer.is_due():
-                    await pacer.pause()
-            if keys := rows.unchanged_keys():
-                rows.skip_unchanged(await self._rows_for_write(keys, timeout))
-            with rows.writing():
-                for request in rows.requests:
-                    rows.count(request, await self._write_queue().send(request, seconds(timeout)))
-            return rows.written_count
-
         rows.records = copied_containers(rows.records)      # An earlier write may add a column, so encoding must wait.
-        return self._in_turn(write, timeout)
+        return self._in_turn(lambda: self._send_list(rows, timeout), timeout)
+
+    async def _send_list(self, rows: RowList, timeout: Duration | None) -> int:
+        pacer = Pacer()
+        for record in rows.records:
+            rows.encode(record)
+            if pacer.is_due():
+                await pacer.pause()
+        if keys := rows.unchanged_keys():       # For a write, None stands for the table's default timeout.
+            lookup = self.get_many(keys) if timeout is None else self.get_many(keys, timeout=timeout)
+            rows.skip_unchanged(await lookup)
+        with rows.writing():
+            for request in rows.requests:
+                rows.count(request, await self._write_queue().send(request, seconds(timeout)))
+        return rows.written_count

@@ -50,6 +50,9 @@ class _Batch(Generic[_Done]):
             raise InvalidArgument(f"an atomic batch takes operations only within its `{self._BLOCK}` block")
         self._given_count += 1
         operation, operations = self._table._checked_operation(kind, record, expect), self._operations
+        if operation._is_needless:
+            self._given_count -= 1
+            return
         if operations is None:
             operations = self._operations = RowRequest(self._table._new_batch(operation.schema), is_atomic=True)
         if operations.batch.size_bytes >= BATCH_BYTES or operations.batch.count >= WRITE_ROWS_MAX:

@@ -7,8 +7,8 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.declarations import ARRAYS, JSON, OBJECTS, TEXT, Declaration
-from kudu_storage.schema.field_types import FieldType, fields_of
+from kudu_storage.schema.declarations import Declaration
+from kudu_storage.schema.field_types import FieldType, field_infos, fields_of, is_validated, validation_paths
 from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
 from kudu_storage.schema.nested_fields import shadowed_alias
 from kudu_storage.schema.schema import Schema
@@ -48,17 +48,34 @@ def check_defaults_of_none(cls: type, existing: Schema) -> None:
 
 def declarations_of(cls: type) -> dict[str, Declaration]:
     """Return what each field declares beyond the type of its column."""
-    return {field.name: Declaration((field.name, *field.aliases), _holds(field.type), shadowed_alias(field.type))
-            for field in fields_of(cls)}
+    infos = field_infos(cls) if is_validated(cls) else {}
+    declarations = {}
+    for field in fields_of(cls):
+        # Unlike the field's aliases, these include the names of other fields.
+        choices = [path[0] for path in validation_paths(infos[field.name]) if len(path) == 1] if infos else []
+        declarations[field.name] = Declaration(tuple(dict.fromkeys((field.name, *field.aliases, *choices))),
+                                               _holds(field.type), shadowed_alias(field.type))
+    return declarations
 
 
 def _holds(kind: FieldType) -> str | None:
-    if not kind.is_json:
-        return TEXT if _column_type(kind) == "string" else None
-    if kind.form in ("list", "tuple"):
-        return ARRAYS
-    is_root = getattr(kind.cls, "__pydantic_root_model__", False)
-    return OBJECTS if kind.form in ("dict", "object") and not is_root else JSON
+    if kind.is_json:
+        return f"JSON {_values_text(kind)}".strip()
+    return (_values_text(kind) or "text") if _column_type(kind) == "string" else None
+
+
+def _values_text(kind: FieldType) -> str:
+    """Name a type's values as far as its annotation decides them. A nested class is checked only by reads."""
+    if kind.form in ("any", "union", "unresolved") or getattr(kind.cls, "__pydantic_root_model__", False):
+        return ""
+    if kind.form in ("list", "dict"):
+        name = "objects" if kind.form == "dict" else "sets" if kind.cls in (set, frozenset) else "arrays"
+        return f"{name} of {items}" if (items := _values_text(kind.parts[-1])) else name
+    if kind.form == "secret":
+        return _values_text(kind.parts[0])
+    if kind.form == "plain":
+        return "text" if issubclass(kind.cls, str) else next(_TYPES[cls] for cls in _TYPES if issubclass(kind.cls, cls))
+    return {"tuple": "arrays", "object": "objects", "enum": "enum"}.get(kind.form, kind.cls.__name__)
 
 
 def _column_type(kind: FieldType) -> str | None:

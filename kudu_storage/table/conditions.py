@@ -10,6 +10,7 @@ from kudu_storage._native.applying.decisions import cell_value, is_number
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb
 from kudu_storage.schema.cell_rules import fitting_value
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.records import key_by_name
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -53,13 +54,13 @@ def key_record(schema: Schema, key: Any) -> dict[str, Any]:
 def increment_record(schema: Schema, key: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
     """Return the record of the UPDATE that stands for an increment. Raises InvalidArgument."""
     record = key_record(schema, key)
-    for position, amount in _by_position(schema, amounts, "amounts"):
+    for (position, amount), given in zip(_by_position(schema, amounts, "amounts"), amounts.values(), strict=True):
         column = schema.columns[position]
         if column.is_key or not is_number(column):
             raise InvalidArgument(f"column {column.name!r} cannot be incremented",
                                   advice="an integer, decimal or floating-point column outside the primary key")
         if amount is None or (isinstance(amount, float) and not math.isfinite(amount)):
-            raise InvalidArgument(f"column {column.name!r} cannot be incremented by {amounts[column.name]!r}")
+            raise InvalidArgument(f"column {column.name!r} cannot be incremented by {given!r}")
         record[column.name] = amount
     return record
 
@@ -80,7 +81,7 @@ def _by_position(schema: Schema, values: Mapping[str, Any], what: str) -> list[t
 
 
 def column_position(schema: Schema, name: str) -> int:
-    position = schema.find(name) if isinstance(name, str) else None
+    position = position_of_field(schema, name) if isinstance(name, str) else None
     if position is None:
         raise InvalidArgument(f"no column named {name!r}", advice=f"one of {', '.join(schema.names)}")
     return position

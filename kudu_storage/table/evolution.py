@@ -6,7 +6,8 @@ E1  Alterations only add: a column, a default where there is none, or a fact in 
     what another needs, so workers that start at once all come to an end.
 E2  A field that is renamed keeps its column, which its alias finds. So running workers of older releases still read it.
 E3  A column records all names of its field (schema/declarations.py). A release that would add an empty column under
-    one of these names is refused, because the field's values are in the recorded one.
+    one of these names is refused, because the field's values are in the recorded one. Only a class that also has a
+    field for that column can give the name to a new field.
 E4  A column that the schema lacks is left alone, if a row can be inserted without it.
 """
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Final, NamedTuple
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.class_schema import ClassSchema, declared
-from kudu_storage.schema.declarations import JSON, TEXT, Declaration, comment_with, recorded
+from kudu_storage.schema.declarations import Declaration, comment_with, recorded
 from kudu_storage.schema.rules import COMMENT_BYTES_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -78,19 +79,24 @@ def _check_nested_aliases(wanted: Schema) -> None:
 
 def _matches(table: Schema, wanted: Schema) -> Iterator[tuple[str, ColumnSchema]]:
     """Yield the name and the table's column of each field that has one, as reads and writes of objects find it."""
+    columns = {name: one for name in wanted.names
+               if (one := next((one for one in declared(wanted, name).names if one in table.names), None)) is not None}
     fields: dict[str, str] = {}
+    for name, column in columns.items():
+        if (first := fields.setdefault(column, name)) != name:
+            renamed = first if name == column else name
+            raise InvalidArgument(
+                f"column {column!r} belongs to both fields {first!r} and {name!r}",
+                advice=f"if it has the values of {renamed!r}, stop all releases that know only its old name, and "
+                       f"alter_column({column!r}, rename_to={renamed!r}) with the table's alterer; otherwise start "
+                       "once without that alias")
     for name in wanted.names:
-        names = declared(wanted, name).names
         own = _own_names(wanted, name)
-        found = next((table.columns[position] for one in names if (position := table.find(one)) is not None), None)
+        found = next((column for column in table if column.name == columns.get(name)), None)
         for other in table:
-            if other is not found and (other.name in own or not set(own).isdisjoint(recorded(other).names)):
+            if other.name not in fields and (other.name in own or not set(own).isdisjoint(recorded(other).names)):
                 raise _held_elsewhere(name, found, other)
         if found is not None:
-            if fields.setdefault(found.name, name) != name:
-                raise InvalidArgument(
-                    f"column {found.name!r} belongs to both fields {fields[found.name]!r} and {name!r}",
-                    advice="give one of them a name and aliases that the table has never had")
             yield name, found
 
 
@@ -131,7 +137,7 @@ def _check_values(found: ColumnSchema, column: ColumnSchema, wanted: Schema) -> 
     steps = f"keep field {column.name!r} as it was, " + (
         "or open a table of another name and copy the rows to it" if column.is_key else ANOTHER_FIELD)
     held, holds = recorded(found).holds, declared(wanted, column.name).holds
-    if held and holds and held != holds and (TEXT in (held, holds) or JSON not in (held, holds)):
+    if held and holds and any(map(str.__ne__, held.split(), holds.split())):
         raise InvalidArgument(f"column {found.name!r} holds {held}, and cannot be changed to {holds}", advice=steps)
     if (found.nullable, _type_text(found)) != (column.nullable, _type_text(column)):
         if isinstance(wanted, ClassSchema) and found.nullable == column.nullable:

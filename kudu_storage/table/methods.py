@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, Protocol, Self, TypeVar
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors
-from kudu_storage.schema.origins import Prepared, Source
+from kudu_storage.schema.origins import Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
@@ -95,12 +95,12 @@ class ScanReads:
 
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
-        return self._read_as(lambda result: result._objects(cls, self._source()))
+        return self._read_as(lambda result: result.to_objects(cls))
 
     def rows(self) -> Iterator[Row]:
         """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
         tuples = iter(self)     # It fixes a tablet's schema.
-        return map(row_type(self.schema), tuples)
+        return map(row_type(self.schema, self._source()), tuples)
 
 
 class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Operation]):
@@ -125,7 +125,7 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
                    timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
-        return object_of(cls, row, self._identity if at is None else None, self._write_schema)
+        return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
 
     def to_arrow(self) -> ScanResult:
         """Return all rows in memory, in a form that any Arrow library can read."""
@@ -165,16 +165,15 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         operations.add(operation)
         return self._write_alone(operations, timeout)
 
-    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> None:
-        if changes.is_unchanged and (row := self.get(operation._key(), timeout=timeout)) is not None:
-            changes.warn_if_different(row.as_dict())
-            return
-        self._write_row(operation, timeout)
-        if changes.receipt is not None:
-            changes.receipt.is_confirmed = True
+    def _write_needless(self, operation: WriteOperation, timeout: Duration | None) -> None:
+        self._write_list(RowList.of_unchanged(self, operation), timeout)
+
+    def _send(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
+        operations.confirm(outcomes := self._write_operations(operations, timeout))
+        return outcomes
 
     def _write_alone(self, operations: RowRequest, timeout: Duration | None) -> Any:
-        if isinstance(outcome := self._write_operations(operations, timeout).get(0), Exception):
+        if isinstance(outcome := self._send(operations, timeout).get(0), Exception):
             raise outcome
         return outcome
 
@@ -233,7 +232,7 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
             rows.skip_unchanged(self.get_many(keys, timeout=timeout))
         with rows.writing():
             for request in rows.requests:
-                rows.count(request, self._write_operations(request, timeout))
+                rows.count(request, self._send(request, timeout))
         return rows.written_count
 
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",

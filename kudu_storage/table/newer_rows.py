@@ -1,12 +1,12 @@
 """Keeps the closing of a session from writing its old operations over rows that were written after them.
 
-A session that has failed, or that its program has abandoned, may hold operations for hours. The table's history shows
+A session that has failed may hold operations for hours. The table's history shows
 which of their rows have changed meanwhile, also in other processes. Without that history, all operations are written.
 """
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError
@@ -15,6 +15,7 @@ from kudu_storage.table.result import Row
 
 _log = get_logger(__name__)
 Key = tuple[Any, ...]
+_Place = TypeVar("_Place")
 
 
 class Unsent(NamedTuple):
@@ -25,30 +26,30 @@ class Unsent(NamedTuple):
     names: Collection[str]
 
 
-def keys_of_newer_rows(operations: Sequence[Unsent], since: int,
-                       look_up: Callable[[list[Key], int | None], Sequence[Row | None]]) -> set[Key]:
-    """Return the keys for which an operation would undo a change after the hybrid time `since`, and log them.
+def outdated(operations: Mapping[_Place, Unsent], since: int,
+             look_up: Callable[[list[Key], int | None], Sequence[Row | None]]) -> set[_Place]:
+    """Return the places of the operations that would undo a change after the hybrid time `since`, and log them.
 
     `look_up` returns the rows of keys at a hybrid time, or the latest ones.
     """
-    if not (keys := list({operation.key for operation in operations})):
+    if not (keys := list({operation.key for operation in operations.values()})):
         return set()
     try:
         versions = dict(zip(keys, zip(look_up(keys, since), look_up(keys, None), strict=True), strict=True))
     except KuduStorageError as error:
         _log.info("a session cannot tell whether its operations replace newer rows: %s", error)
         return set()
-    newer = {operation.key for operation in operations if _undoes(operation, *versions[operation.key])}
-    if newer:
-        _log.warning("closing dropped a session's unflushed operations on %d rows, such as %.200r, because those rows "
-                     "were changed after the session's last operation; try: flush() or discard() before closing",
-                     len(newer), min(newer))
-    return newer
+    found = {place for place, operation in operations.items() if _undoes(operation, *versions[operation.key])}
+    if keys := list({operations[place].key for place in found}):
+        _log.warning("closing dropped a failed session's operations on %d rows, such as %.200r, because they would "
+                     "undo changes after the session's last operation; try: flush() or discard() before closing",
+                     len(keys), min(keys))
+    return found
 
 
 def _undoes(operation: Unsent, then: Row | None, now: Row | None) -> bool:
     if now is None:
-        return then is not None and operation.kind.is_insert
+        return then is not None and not operation.kind.is_delete
     if operation.kind in (RowOp.INSERT, RowOp.INSERT_IGNORE):
         return False
     before, after = {} if then is None else then.as_dict(), now.as_dict()

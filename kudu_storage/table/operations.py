@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.origins import Receipt
+from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.plain_values import pandas_row, warn_of_nan
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import prepared, row_by_name
@@ -32,12 +32,12 @@ FlushMode = Literal["sync", "background", "manual"]     # when a session sends i
 class WriteOperation:
     """An operation on one row: set its columns with `op["name"] = value` or by position, then session.apply(op)."""
 
-    __slots__ = ("_condition", "_receipt", "_schema", "kind", "values")
+    __slots__ = ("_changes", "_condition", "_schema", "kind", "values")
 
     def __init__(self, kind: RowOp, schema: Schema, record: Record = None,
                  expect: Mapping[str, Any] | None = None, _table: Hashable = None) -> None:
         self.kind = int(kind)
-        self._receipt: Receipt | None = None        # to be confirmed when the row is written
+        self._changes: Changes | None = None        # of an object that was read
         self._schema = schema
         self._condition: Condition | None = None if expect is None else expectation(schema, expect)
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
@@ -52,13 +52,13 @@ class WriteOperation:
                 values[self._position(name) if position is None else position] = value
             return
         if record is not None and type(record) is not tuple:
-            if _table is not None:
-                record = prepared(record, kind, _table, expect)
+            if _table is not None and type(record := prepared(record, kind, schema, _table, expect)) is Changes:
+                self._changes = record
             record = (type(record) is not list and pandas_row(record, schema)) or row_by_name(record, schema, kind)
         if record is None or isinstance(record, Mapping):
             self.values = [UNSET] * len(schema)
             for name, value in (record or {}).items():
-                self[name] = value
+                self.values[self._position(name)] = value
             return
         if isinstance(record, str | bytes) or not isinstance(record, Sequence):
             raise InvalidArgument(f"{record!r} is not a valid record",
@@ -74,6 +74,7 @@ class WriteOperation:
 
     def __setitem__(self, column: str | int, value: Any) -> None:
         self.values[self._position(column)] = value
+        self._changes = None
 
     def __getitem__(self, column: str | int) -> Any:
         value = self.values[self._position(column)]
@@ -94,6 +95,11 @@ class WriteOperation:
     def __reduce__(self) -> tuple[object, ...]:
         expected = () if self._condition is None else (self._expected(),)
         return _operation, (self.kind, self._schema, self._cells(), *expected)
+
+    @property
+    def _is_needless(self) -> bool:
+        """Whether it is the update of an object that is unchanged since it was read."""
+        return self._changes is not None and self._changes.unchanged is not None
 
     def _key(self) -> tuple[Any, ...]:
         return tuple(self.values[:self._schema.key_column_count])
@@ -121,7 +127,7 @@ def detached(argument: Any) -> Any:
         return argument.tobytes()
     if isinstance(argument, WriteOperation):
         operation = copy.copy(argument)
-        operation.values = list(map(detached, argument.values))
+        operation.values, operation._changes = list(map(detached, argument.values)), argument._changes
         return operation
     with contextlib.suppress(TypeError, RecursionError):
         with contextlib.suppress(TypeError):        # It is a view, or contains one.

@@ -15,7 +15,6 @@ from kudu_storage.schema.schema import Schema
 
 _Object = TypeVar("_Object")
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
-_UNKNOWN_SOURCE: Final = Source()
 # pandas' types by pyarrow's names.
 _NULLABLE: Final = {"int8": "Int8Dtype", "int16": "Int16Dtype", "int32": "Int32Dtype", "int64": "Int64Dtype",
                     "float": "Float32Dtype", "double": "Float64Dtype", "bool": "BooleanDtype", "string": "StringDtype"}
@@ -27,6 +26,7 @@ class Row(tuple[Any, ...]):
     __slots__ = ()
     _names: dict[str, int] = {}     # noqa: RUF012      # of the subclass that row_type() makes
     _columns: tuple[str, ...] = ()  # the same names; one object, which pickles of many rows hold once
+    _source: Source | None = None   # known to the rows of a scan
 
     def __getitem__(self, key: Any) -> Any:
         if isinstance(key, str):
@@ -51,42 +51,44 @@ class Row(tuple[Any, ...]):
 
     def as_object(self, cls: type[_Object]) -> _Object:
         """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
-        return objects_of(cls, self._columns, [tuple(self)])[0]
+        return objects_of(cls, self._columns, [tuple(self)], self._source)[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _row, (self._columns, tuple(self))
 
 
-def row_type(schema: Schema) -> type[Row]:
+def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
     """Return the Row subclass for this schema."""
-    return _type_of(tuple(schema.names))
+    return _type_of(tuple(schema.names), source)
 
 
 def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
-               source: Source = _UNKNOWN_SOURCE) -> list[_Object]:
-    from kudu_storage.schema import object_reading  # Programs without objects start faster this way.
+               source: Source | None) -> list[_Object]:
+    from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
 
-    return object_reading.objects_of(cls, names, rows, source)
-
-
-def object_of(cls: type[_Object], row: Row | None, table: Hashable | None, schema: Schema) -> _Object | None:
-    """Return the object for the result of a lookup. `table` is as in a Source."""
-    return None if row is None else objects_of(cls, row._columns, [tuple(row)], Source(table, schema.primary_keys()))[0]
+    return object_rows.objects_of(cls, names, rows, source)
 
 
-def rows_of(block: ColumnBlock) -> list[Row]:
-    return list(map(row_type(block.schema), block.to_tuples()))
+def object_of(cls: type[_Object], row: Row | None, table: Hashable, schema: Schema, *, is_latest: bool = True
+              ) -> _Object | None:
+    """Return the object for the result of a lookup."""
+    source = Source(table, tuple(schema.primary_keys()), is_latest)
+    return None if row is None else objects_of(cls, row._columns, [tuple(row)], source)[0]
+
+
+def rows_of(block: ColumnBlock, source: Source | None = None) -> list[Row]:
+    return list(map(row_type(block.schema, source), block.to_tuples()))
 
 
 @lru_cache(maxsize=256)
-def _type_of(columns: tuple[str, ...]) -> type[Row]:
+def _type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
     names = {name: position for position, name in enumerate(columns)}
-    return type("Row", (Row,), {"__slots__": (), "_names": names, "_columns": columns})
+    return type("Row", (Row,), {"__slots__": (), "_names": names, "_columns": columns, "_source": source})
 
 
 def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     """Recreate a row when it is unpickled or copied."""
-    return _type_of(columns)(values)
+    return _type_of(columns, None)(values)
 
 
 @unlisted("blocks")
@@ -96,7 +98,8 @@ class ScanResult:
     Any library that supports the Arrow C stream interface can read it, repeatedly and without copying.
     """
 
-    def __init__(self, schema: Schema, blocks: Sequence[ColumnBlock]) -> None:
+    def __init__(self, schema: Schema, blocks: Sequence[ColumnBlock], _source: Source | None = None) -> None:
+        self._source = _source
         self.schema = schema
         """The schema of the rows."""
         self.blocks = tuple(blocks)
@@ -142,7 +145,7 @@ class ScanResult:
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
-        return list(chain.from_iterable(map(rows_of, self.blocks)))
+        return list(chain.from_iterable(map(rows_of, self.blocks, repeat(self._source))))
 
     def to_objects(self, cls: type[_Object]) -> list[_Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, which validates them.
@@ -153,11 +156,8 @@ class ScanResult:
         Raises:
             InvalidArgument: A required field has no column, or a value cannot be converted to its field's type.
         """
-        return self._objects(cls, _UNKNOWN_SOURCE)
-
-    def _objects(self, cls: type[_Object], source: Source) -> list[_Object]:
         rows = list(chain.from_iterable(map(ColumnBlock.to_tuples, self.blocks)))
-        return objects_of(cls, self.schema.names, rows, source)
+        return objects_of(cls, self.schema.names, rows, self._source)
 
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"

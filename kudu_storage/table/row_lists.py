@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
-from kudu_storage.schema.origins import Prepared
-from kudu_storage.schema.records import is_object, prepared
+from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.result import Row
@@ -32,24 +31,26 @@ class RowList:
         # An iterator may yield one dict again and again, so it is not read ahead.
         self.records = records if isinstance(records, Iterator) else list(records)
         self.requests: list[RowRequest] = []
-        self._unchanged: list[tuple[WriteOperation, Prepared]] = []     # the objects that are as they were read
+        self._unchanged: list[WriteOperation] = []      # the updates of objects that are as they were read
+        self._is_alone = False
         self._encoded_count = self.written_count = 0
         self._errors: list[RowError] = []
+
+    @classmethod
+    def of_unchanged(cls, table: TableBase[Any, Any, Any], operation: WriteOperation) -> RowList:
+        """Return the list for a call of `update()`, which raises its row's own error."""
+        rows = cls(table, RowOp(operation.kind), [])
+        rows._unchanged, rows._is_alone = [operation], True
+        return rows
 
     def encode(self, record: Any) -> None:
         """Add the next record to the requests. Raises what a write of that row alone would raise for its values."""
         try:
-            if self._kind is RowOp.DELETE:
-                record = key_as_record(record)
-            elif self._kind is RowOp.UPDATE:
-                record = prepared(record, self._kind, self._table._identity)
-            operation = self._table._checked_operation(self._kind, record)
-            if not isinstance(record, Prepared):
-                self._add(operation)
-            elif record.is_unchanged:
-                self._unchanged.append((operation, record))
+            operation = self._table._checked_operation(
+                self._kind, key_as_record(record) if self._kind is RowOp.DELETE else record)
+            if operation._changes is not None and operation._is_needless:
+                self._unchanged.append(operation)
             else:
-                operation._receipt = record.receipt
                 self._add(operation)
         except Exception as error:
             error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
@@ -65,18 +66,18 @@ class RowList:
 
     def unchanged_keys(self) -> list[tuple[Any, ...]]:
         """Return the keys of the unchanged objects. Look them up, and pass the result to `skip_unchanged()`."""
-        return [operation._key() for operation, _ in self._unchanged]
+        return [operation._key() for operation in self._unchanged]
 
     def skip_unchanged(self, rows: Iterable[Row | None]) -> None:
         """An unchanged object needs no write. It is sent only to fail if its row is missing."""
         writes_nothing = not self.requests
-        for (operation, changes), row in zip(self._unchanged, rows, strict=True):
+        for operation, row in zip(self._unchanged, rows, strict=True):
             if row is None:
                 self._add(operation)
                 continue
             self.written_count += 1
-            if writes_nothing:
-                changes.warn_if_different(row.as_dict())
+            if writes_nothing and operation._changes is not None:
+                operation._changes.warn_if_different(row.as_dict())
 
     @contextmanager
     def writing(self) -> Iterator[None]:
@@ -92,10 +93,9 @@ class RowList:
 
     def count(self, request: RowRequest, outcomes: Outcomes) -> None:
         """Record a request's outcomes. Raises the error of a row whose outcome is unknown."""
-        request.confirm(outcomes)
         self.written_count += len(request.members) - len(outcomes)
         for _, outcome in sorted(outcomes.items()):
-            if isinstance(outcome, RowError):
+            if isinstance(outcome, RowError) and not self._is_alone:
                 self._errors.append(outcome)
             elif isinstance(outcome, Exception):
                 raise outcome

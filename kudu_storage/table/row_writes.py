@@ -7,8 +7,7 @@ from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
-from kudu_storage.schema.origins import Prepared
-from kudu_storage.schema.records import is_object, prepared
+from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
@@ -41,9 +40,9 @@ class RowRequest:
 
     def confirm(self, outcomes: Outcomes) -> None:
         """Tell the objects whose changes were written."""
-        for position, operation in enumerate(self.members):
-            if operation._receipt is not None and position not in outcomes:
-                operation._receipt.is_confirmed = True
+        for position, operation in enumerate(() if self.is_atomic and outcomes else self.members):
+            if operation._changes is not None and position not in outcomes:
+                operation._changes.confirm()
 
     @property
     def kinds(self) -> list[int]:
@@ -159,19 +158,14 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
         raise NotImplementedError
 
     def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
-        done: _Done = self._write_row(self._checked_operation(kind, record, expect), timeout)
+        operation = self._checked_operation(kind, record, expect)
+        if operation._changes is not None and operation._is_needless:
+            return self._write_needless(operation, timeout)
+        done: _Done = self._write_row(operation, timeout)
         return done
 
-    def _update(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
-        changes = prepared(record, kind, self._identity, expect)
-        if self._is_read_only or not isinstance(changes, Prepared):
-            return self._write(kind, changes, expect, timeout)
-        operation = self._checked_operation(kind, changes, expect)
-        operation._receipt = changes.receipt
-        return self._write_back(operation, changes, timeout)
-
-    def _write_back(self, operation: WriteOperation, changes: Prepared, timeout: Duration | None) -> _Done:
-        """Kudu refuses an update without columns, so an unchanged object is sent only to fail for its missing row."""
+    def _write_needless(self, operation: WriteOperation, timeout: Duration | None) -> _Done:
+        """Treat the update of an unchanged object as a RowList does."""
         raise NotImplementedError
 
     def insert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
@@ -202,7 +196,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
             RowNotFound: The key does not exist.
             ConditionFailed: The row lacks the values that `expect` gives by column name.
         """
-        return self._update(RowOp.UPDATE, record, expect, timeout)
+        return self._write(RowOp.UPDATE, record, expect, timeout)
 
     def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration | None = None) -> _Done:
         """Delete one row, given its key as for `get()`. Otherwise like `update()`."""
@@ -218,7 +212,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
 
     def update_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
         """Update one row if its key exists."""
-        return self._update(RowOp.UPDATE_IGNORE, record, None, timeout)
+        return self._write(RowOp.UPDATE_IGNORE, record, None, timeout)
 
     def delete_ignore(self, record: Any, *, timeout: Duration | None = None) -> _Done:
         """Delete one row if its key exists."""

@@ -186,6 +186,7 @@ class WriteQueue:
             self.hold_until(sending)
             raise
         self.note_progress()
+        operations.confirm(outcomes)
         return outcomes
 
     def hold_until(self, request: asyncio.Future[Any]) -> None:

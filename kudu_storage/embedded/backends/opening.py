@@ -79,8 +79,9 @@ def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: 
     """
     def check(schema: Schema, version_column: str | None) -> None:
         if wanted is not None and evolves:
-            added = alterations_for(schema, wanted, str(roots.wal_root)).added
-            schema = Schema(tuple(replace(column, id=None) for column in (*schema, *added)))
+            needed = alterations_for(schema, wanted, str(roots.wal_root))
+            columns = {column.name: replace(column, id=None) for column in (*schema, *needed.changed, *needed.added)}
+            schema = Schema(tuple(columns.values()))
         elif wanted is not None:
             check_same(schema, wanted, str(roots.wal_root), allows_added=allows_added)
         check_version_column(version_column, options.get("version_column"), str(roots.wal_root))

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Column, Predicate
 
@@ -29,7 +30,7 @@ class Ttl(NamedTuple):
 
     def column_in(self, schema: Schema) -> ColumnSchema:
         """Return the column. Raises InvalidArgument if it is missing or does not hold times."""
-        if (position := schema.find(self.column)) is None:
+        if (position := position_of_field(schema, self.column)) is None:
             raise InvalidArgument(f"the ttl column {self.column!r} does not exist",
                                   advice=f"one of {', '.join(schema.names)}")
         column = schema.columns[position]

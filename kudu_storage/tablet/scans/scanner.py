@@ -99,8 +99,7 @@ class ScanBuilder:
         return self
 
     def _source(self) -> Source:
-        is_latest = self._at is None and self._since is None
-        return Source(self._table if is_latest else None, self._opener.schema.primary_keys())
+        return Source(self._table, tuple(self._opener.schema.primary_keys()), self._at is None and self._since is None)
 
     def _limited(self, timeout: Duration | None) -> Self:
         self._timeout = seconds(timeout)
@@ -123,8 +122,8 @@ class ScanBuilder:
         """Select the columns to return, in this order. Returns this scanner."""
         self._require_not_open()
         found = [names] if isinstance(names, str) else items(names, "columns", "a list of column names")
-        for name in found:
-            column_position(self._opener.schema, name)
+        schema = self._opener.schema
+        found = [schema.columns[column_position(schema, name)].name for name in found]
         if len(set(found)) != len(found):
             raise InvalidArgument("a column appears twice in the projection")
         self._wanted.names = found
@@ -304,7 +303,7 @@ class Scanner(ScanBuilder, ScanReads):
     def next_batch(self) -> ScanResult:
         """Return the next batch of rows, which is empty at the end."""
         block = None if self._is_loop_stopped else self._next_in_loop(self._batches())
-        return ScanResult(self.schema, [] if block is None else [block])
+        return ScanResult(self.schema, [] if block is None else [block], self._source())
 
     def read_next_batch_tuples(self) -> list[tuple[Any, ...]]:
         """Return the rows of the next batch as a list of tuples."""
@@ -338,7 +337,7 @@ class Scanner(ScanBuilder, ScanReads):
         accepts.
         """
         reading = self._whole()
-        result = ScanResult(self.schema, reading.peek_all())
+        result = ScanResult(self.schema, reading.peek_all(), self._source())
         self._hand_out(reading)
         return result
 

@@ -35,7 +35,7 @@ class OpenSession(Protocol):
 
     def flush(self) -> None: ...
 
-    def keep_newer_rows(self, *, is_abandoned: bool) -> None: ...
+    def keep_newer_rows(self) -> None: ...
 
     def end(self) -> int: ...
 
@@ -91,7 +91,7 @@ class ClosingSessions:
         flushed = [session for session in self._sessions if self._left_by is None or session.flush_mode != "manual"]
         for session in flushed:     # first, because the rows of one would be newer ones to the next
             with suppress(KuduStorageError):        # Its flush raises that too.
-                session.keep_newer_rows(is_abandoned=True)
+                session.keep_newer_rows()
         for session in flushed:
             try:
                 if session.has_news:
@@ -127,7 +127,7 @@ def _flush_at_exit() -> None:
     for session in _sessions_of_this_process():
         if session.flush_mode != "manual" and session.has_news:
             try:
-                session.keep_newer_rows(is_abandoned=False)
+                session.keep_newer_rows()
                 session.flush()
             except RowErrors as error:
                 log_rejected(error, _PROGRAM_ENDED)

@@ -14,15 +14,14 @@ N4  The lock is never held during a wait. Meanwhile another thread, or a signal 
     complete the next batches, so the front of the queue is read again after each wait.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
     batch is then unsent again, as one that waits for a transaction is in the owner.
-N6  Closing writes no operation over a row that has changed since the session was last used, if the session has failed
-    or is a manual one that its tablet closes (table/newer_rows.py). flush() writes all operations.
+N6  If the session's last call has failed, closing writes no operation that would undo a later change of its row
+    (table/newer_rows.py). flush() writes all operations.
 
 Threads may share a session.
 """
 from __future__ import annotations
 
 import contextlib
-import sys
 import weakref
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
@@ -62,6 +61,7 @@ from kudu_storage.tablet.writes.open_sessions import log_dropped, log_rejected, 
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 
 if TYPE_CHECKING:
+    from kudu_storage.schema.origins import Changes
     from kudu_storage.schema.schema import Schema
     from kudu_storage.table.protocols import SessionProtocol
 
@@ -69,6 +69,12 @@ FLUSH_MODES: Final[dict[str, FlushMode]] = {
     "manual": "manual", "sync": "sync", "background": "background",
     "manual_flush": "manual", "auto_flush_sync": "sync", "auto_flush_background": "background"}
 BATCH_BYTES: Final = MIB            # a write request's operations
+
+
+class _Kinds(list[int]):
+    """The kinds of a batch's operations, if some of them write objects that were read."""
+
+    changes: dict[int, Changes]     # by position
 
 
 @dataclass(slots=True, eq=False)
@@ -94,8 +100,8 @@ class Session(NewOperations[WriteOperation]):
 
     Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
     exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
-    are discarded, and a warning gives their number. If the session has failed, or was left for the tablet to close, it
-    drops its operations on rows that were changed meanwhile, with a warning.
+    are discarded, and a warning gives their number. If the session's last call has failed, closing drops the operations
+    that would undo a later change of their rows, with a warning.
     """
 
     def __init__(self, leader: AnyLeader, reads: TabletReads, *, flush_mode: str = "manual",
@@ -111,6 +117,7 @@ class Session(NewOperations[WriteOperation]):
         self._interval = flush_interval
         self._sealed: deque[tuple[RowBatch, list[int]]] = deque()
         self._gathered = Gatherer(self._sealed, log_dropped)
+        self._changes: dict[int, Changes] = {}          # of the gathered operations, by position
         self._sent: deque[_Sent] = deque()
         self._held_bytes = 0                            # of sealed and sent batches
         self._errors: list[RowError] = []
@@ -175,8 +182,12 @@ class Session(NewOperations[WriteOperation]):
                               f"operations, but its limit is {self._buffer_bytes}",
                               advice="flush(), or a larger buffer_size")
         schema = schema_of(operation)
-        while not gathered.add(schema, operation.kind, operation.values, operation._condition):
-            self._begin(schema)
+        if operation._changes is None:
+            while not gathered.add(schema, operation.kind, operation.values, operation._condition):
+                self._begin(schema)
+        elif not operation._is_needless:
+            while not self._add_changes(operation, operation._changes):
+                self._begin(schema)
         self._note_use()
         self._has_failed = False
         if self._mode == "sync":
@@ -282,7 +293,7 @@ class Session(NewOperations[WriteOperation]):
         if self._closed:
             return
         try:
-            self.keep_newer_rows(is_abandoned=sys.exception() is not None)
+            self.keep_newer_rows()
             if self.has_news:
                 self.flush()
         finally:
@@ -290,10 +301,9 @@ class Session(NewOperations[WriteOperation]):
                 if not self.pending_count:
                     self.end()
 
-    def keep_newer_rows(self, *, is_abandoned: bool) -> None:
+    def keep_newer_rows(self) -> None:
         """Drop the operations that closing must not write (N6). For internal use."""
-        is_doubtful = self._has_failed or (is_abandoned and self._mode == "manual")
-        if not (is_doubtful and self.has_pending_operations()) or (reads := self._reads()) is None:
+        if not (self._has_failed and self.has_pending_operations()) or (reads := self._reads()) is None:
             return
         with uninterrupted, self._lock:
             self._seal()
@@ -317,7 +327,7 @@ class Session(NewOperations[WriteOperation]):
         """
         if flush and not self._closed and self.has_news:
             try:
-                self.keep_newer_rows(is_abandoned=False)
+                self.keep_newer_rows()
                 self.flush()
             except RowErrors as error:
                 log_rejected(error, why)
@@ -378,10 +388,21 @@ class Session(NewOperations[WriteOperation]):
                 self._seal()
         self._gathered.begin(schema, self._leader.new_batch(schema))
 
+    def _add_changes(self, operation: WriteOperation, changes: Changes) -> bool:
+        with uninterrupted, self._lock:
+            position = self._gathered.count
+            is_added = self._gathered.add(operation.schema, operation.kind, operation.values, operation._condition)
+            if is_added and self._gathered.count == position + 1:       # Other threads add without the lock.
+                self._changes[position] = changes
+        return bool(is_added)
+
     def _seal(self, *, close: bool = False) -> None:
         """Queue the current batch for sending. The caller holds the lock. `close` rejects further operations."""
         taken = self._gathered.take(close=close)
         if taken is not None:
+            if self._changes:
+                taken = taken[0], (kinds := _Kinds(taken[1]))
+                kinds.changes, self._changes = self._changes, {}
             self._sealed.append(taken)
             self._held_bytes += taken[0].size_bytes
 
@@ -500,6 +521,9 @@ class Session(NewOperations[WriteOperation]):
             self._sent.popleft()
             self._note_use()
             self._held_bytes -= sent.batch.size_bytes
+            if isinstance(sent.kinds, _Kinds) and operation.failed_count == len(operation.failures):
+                for position in sent.kinds.changes.keys() - {failure.number for failure in operation.failures}:
+                    sent.kinds.changes[position].confirm()
             if operation.failed_count:
                 failures = operation.failures[:self._error_limit]
                 schema = sent.batch.client_schema if operation.values else self._leader.rows.schema

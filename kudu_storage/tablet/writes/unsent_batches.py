@@ -10,7 +10,7 @@ from kudu_storage.common import hybrid_time
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import encode_row_operations, given_operations
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.newer_rows import Key, Unsent, keys_of_newer_rows
+from kudu_storage.table.newer_rows import Key, Unsent, outdated
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.writes.leader import WrittenRows
 
@@ -25,7 +25,7 @@ class TabletReads(Protocol):
 
 def without_newer_rows(batches: Batches, since: int, rows: WrittenRows, reads: TabletReads,
                        timeout: float | None) -> Batches:
-    """Return the batches without the operations on rows that have changed since a hybrid time."""
+    """Return the batches without the operations that would undo a change after a hybrid time."""
     def look_up(keys: list[Key], at: int | None) -> Sequence[Row | None]:
         found = reads.get_many(keys, at, timeout)
         # A guest has only the wall clock, by which the owner's earlier writes could pass for newer ones.
@@ -36,18 +36,19 @@ def without_newer_rows(batches: Batches, since: int, rows: WrittenRows, reads: T
     if rows.applied_timestamp is not None and rows.applied_timestamp < since:
         return batches
     decoded = [given_operations(*batch.encoded()[1:], batch.client_schema) for batch, _ in batches]
-    unsent = []
+    unsent = {}
     for (batch, _), operations in zip(batches, decoded, strict=True):
         schema = batch.client_schema
-        unsent += [Unsent(kind, key, [schema.columns[i].name for i in cells if not schema.columns[i].is_key])
-                   for position, (kind, cells) in enumerate(operations)
-                   if None not in (key := _key_of(schema, cells)) and position not in (batch.conditions or ())]
-    if not (newer := keys_of_newer_rows(unsent, since, look_up)):
+        for position, (kind, cells) in enumerate(operations):
+            if None not in (key := _key_of(schema, cells)) and position not in (batch.conditions or ()):
+                names = [schema.columns[i].name for i in cells if not schema.columns[i].is_key]
+                unsent[id(batch), position] = Unsent(kind, key, names)
+    if not (dropped := outdated(unsent, since, look_up)):
         return batches
     kept: Batches = []
     for (batch, kinds), operations in zip(batches, decoded, strict=True):
         schema, conditions = batch.client_schema, batch.conditions or {}
-        if positions := [i for i, (_, cells) in enumerate(operations) if _key_of(schema, cells) not in newer]:
+        if positions := [i for i in range(len(operations)) if (id(batch), i) not in dropped]:
             rest = batch.restored(len(positions), *encode_row_operations([operations[i] for i in positions], schema))
             rest.conditions = {new: conditions[old] for new, old in enumerate(positions) if old in conditions} or None
             kept.append((rest, [kinds[i] for i in positions]))
