@@ -145,7 +145,7 @@ def remember(objects: list[Any], rows: Iterable[tuple[Any, ...]], layout: RowLay
     # A dataclass finds a constant default in its class too. So an instance has it again only if it is assigned.
     for name in layout.unread if cls.__dictoffset__ and not is_model and not layout.notes_assignments else ():
         with_default = compress(objects, map(is_, _values(objects, name), repeat(getattr(cls, name, ...))))
-        _run(map(dict.pop, map(vars, with_default), repeat(name), repeat(None)))
+        _run(map(dict.pop, map(attrgetter("__dict__"), with_default), repeat(name), repeat(None)))
 
 
 def remember_json(nested: Any, stored: dict[str, Any]) -> None:

@@ -316,26 +316,26 @@ async def test_lists_of_dicts_and_objects_are_written_in_one_call(table):
 class Counter:
     id: int
     name: str = ""
-    n: int = 0
+    n: int = 1000
 
 
 @pytest.mark.sampled
 @on_every_table
 async def test_an_object_that_was_read_writes_back_only_its_changes(table):
-    await table.insert_many([Counter(1, "a"), Counter(2, "b"), Counter(3, "c")])
+    await table.insert_many([Counter(1, "aa"), Counter(2, "bb"), Counter(3, "cc")])
     one, (_, two, three) = await table.get_object(Counter, 1), sorted(await table.to_objects(Counter), key=repr)
     await table.update_many([{"id": key, "n": 5} for key in (1, 2, 3)])
-    one.name, two.name = "A", "B"
+    one.name, two.name = "AA", "BB"
     await table.update(one)
     assert await table.update_many([two, three]) == 2
-    assert await table.rows() == [(1, "A", 5), (2, "B", 5), (3, "c", 5)]
+    assert await table.rows() == [(1, "AA", 5), (2, "BB", 5), (3, "cc", 5)]
     await table.update_many([{"id": key, "name": "other"} for key in (1, 2)])
     one.n = two.n = 6
     await table.update_many([one])
     await table.update(two)
     with pytest.warns(UserWarning, match="writes nothing"):
         await table.update(three)
-    assert await table.rows() == [(1, "other", 6), (2, "other", 6), (3, "c", 5)]
+    assert await table.rows() == [(1, "other", 6), (2, "other", 6), (3, "cc", 5)]
     await table.delete(three)
     with pytest.raises(RowNotFound):
         await table.update(three)
@@ -346,7 +346,7 @@ async def test_an_object_that_was_read_writes_back_only_its_changes(table):
         title.name = "new"
     await table.upsert_many(titles)
     await table.insert(three)
-    assert await table.rows() == [(1, "new", 6), (2, "new", 6), (3, "c", 0)]
+    assert await table.rows() == [(1, "new", 6), (2, "new", 6), (3, "cc", 1000)]
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Closing writes no failed or abandoned session's operations over rows that were written after them."""
+"""Closing writes no failed session's operations over rows that were written after them."""
 from __future__ import annotations
 
 import contextlib
@@ -77,18 +77,31 @@ def test_closing_a_failed_session_keeps_newer_rows(opened, caplog):
     assert "operations on 4 rows" in caplog.text
 
 
-def test_closing_a_session_during_an_exception_keeps_newer_rows(opened):
+def test_closing_a_failed_session_writes_its_other_operations_on_a_changed_row(opened):
+    with opened() as table:
+        table.insert((1, "first", "first"))
+        session = table.new_session()
+        for name in "ab":
+            session.apply(table.new_update({"id": 1, name: "old"}))
+        fail(table, session)
+        table.update({"id": 1, "b": "new"})
+        session.close()
+        assert rows_of(table) == [(1, "old", "new")]
+
+
+def test_closing_a_healthy_session_during_an_exception_writes_all_operations(opened):
     with opened() as table:
         with pytest.raises(ZeroDivisionError), contextlib.closing(overtaken_session(table)):
             raise ZeroDivisionError
-        assert rows_of(table) == KEPT
+        assert rows_of(table) == REPLACED
 
 
-def test_closing_the_owner_of_an_abandoned_session_keeps_newer_rows(opened):
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_closing_the_owner_keeps_newer_rows_only_from_a_failed_session(opened, has_failed):
     with opened() as table:
-        _session = overtaken_session(table)
+        _session = overtaken_session(table, fail) if has_failed else overtaken_session(table)
     with opened() as table:
-        assert rows_of(table) == KEPT
+        assert rows_of(table) == (KEPT if has_failed else REPLACED)
 
 
 def test_a_flush_of_a_failed_session_writes_all_operations(opened):

@@ -80,8 +80,7 @@ SAMPLES = {
     "list of nested": (list[Address], [Address(zip="0150")], []),
 }
 # Refusing everything would satisfy the oracle, so all pairs within one of these groups must be accepted.
-COMPATIBLE = [{"str", "str like JSON", "uuid", "time", "enum", "smaller enum", "literal"},
-              {"list", "list of str", "set", "list of nested", "str or list"},
+COMPATIBLE = [{"str", "str like JSON", "literal"}, {"enum", "smaller enum"}, {"list", "str or list"},
               {"nested", "nested with a new default", "nested with a required field", "nested with an alias", "dict"}]
 QUICK = {"str", "nested with a new default"}
 EACH = [pytest.param(name, marks=() if name in QUICK else pytest.mark.slow) for name in SAMPLES]

@@ -6,6 +6,7 @@ import dataclasses
 import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated
+from uuid import UUID
 
 import pytest
 from support.evolving import SharedPlace, one_tablet
@@ -143,18 +144,25 @@ def test_a_rename_without_an_alias_is_logged_and_can_be_declared_later(place, ca
     assert place.start(RENAMED).get_object(RENAMED, 1).phone == "100"
 
 
-def test_a_former_name_cannot_be_given_to_another_field(place):
-    place.start(FIRST)
-    aliased = (str | None, pydantic.Field(None, alias="tel"))
-    refusal(place, model(phone=aliased, tel=OPTIONAL), "column 'tel' belongs to both fields")
+@pytest.mark.parametrize("phone", [(str | None, pydantic.Field(None, alias="tel")), formerly("tel", "phone")])
+def test_a_former_name_goes_to_another_field_once_its_column_is_renamed(place, phone):
+    place.start(FIRST).insert((1, "100"))
     place.start(RENAMED)
-    refusal(place, model(phone=formerly("phone", "tel"), tel=OPTIONAL), "field 'phone' are in column 'tel'")
-    assert place.start(model(phone=formerly("phone", "tel"), fax=OPTIONAL)).schema.names == ["id", "tel", "fax"]
+    alter_as_advised(place, refusal(place, model(phone=phone, tel=OPTIONAL), "column 'tel' belongs to both fields"))
+    for cls in model(phone=phone, tel=OPTIONAL), model(phone=OPTIONAL, tel=OPTIONAL):
+        assert place.start(cls).get_object(cls, 1).model_dump() == {"id": 1, "phone": "100", "tel": None}
+
+
+def test_a_new_name_serves_in_projections_conditions_and_increments(place):
+    place.start(model(n=(int, 0))).insert((1, 1))
+    shops = place.start(model(total=(int, pydantic.Field(0, alias="n"))))
+    shops.update((1, 2), expect={"total": 1})
+    assert shops.increment(1, {"total": 1}) == {"n": 3} and shops.scan(columns="total").to_rows() == [(3,)]
 
 
 @pytest.mark.parametrize(("annotation", "reason"), [
     (int, "is STRING NOT NULL, and cannot be changed to INT64 NOT NULL"), (str | None, "changed to STRING NULLABLE"),
-    (list[str], "holds text, and cannot be changed to JSON arrays")])
+    (list[str], "holds text, and cannot be changed to JSON arrays"), (UUID, "cannot be changed to UUID")])
 def test_a_changed_type_is_refused_and_moves_to_another_field(place, annotation, reason):
     place.start(model(zip=(str, ...))).insert((1, "150"))
     error = refusal(place, model(more=OPTIONAL, zip=(annotation, ...)), f"column 'zip' .*{reason}")

@@ -96,8 +96,9 @@ def in_async_transaction(tablet, record):
 
 @every_class
 def test_each_way_to_update_leaves_another_writers_column_alone(cls, accounts):
+    accounts.update({"id": 1, "credit": 1001})
     for credit, update in enumerate([Tablet.update, Tablet.update_ignore, in_session, in_transaction, in_batch,
-                                     in_async_transaction], start=2):
+                                     in_async_transaction], start=1002):
         account = accounts.get_object(cls, 1)
         accounts.increment(1, {"credit": 1})
         account.label = update.__name__
@@ -138,8 +139,40 @@ def test_a_model_writes_what_was_assigned_even_if_it_is_the_same_and_so_do_its_c
     accounts.update(copy.deepcopy(account).model_copy(update={"label": "old"}))
     assert accounts.get(1)[:3] == (1, "old", 2)
     accounts.update(account.model_copy(update={"label": "new"}))
+    accounts.update({"id": 1, "label": "other"})
+    accounts.update(account.model_copy(update={"credit": 3}))
+    assert accounts.get(1)[:3] == (1, "other", 3)
+
+
+@every_class
+@pytest.mark.parametrize("columns", [None, ["id", "label"]])
+def test_an_assignment_of_the_same_value_is_written(cls, columns, accounts):
+    accounts.update({"id": 1, "credit": 0})
+    [account] = accounts.scan(columns=columns).to_objects(cls)
+    accounts.update({"id": 1, "label": "other", "credit": 2})
+    account.label, account.credit = "old", 0
     accounts.update(account)
-    assert accounts.get(1)[:3] == (1, "old", 2)
+    is_unknown = cls is Slotted and columns is not None     # Slots show no assignment of an unread field's default.
+    assert accounts.get(1)[:3] == (1, "old", 2 if is_unknown else 0)
+
+
+def test_what_a_validator_makes_of_a_cell_is_written(accounts):
+    class Upper(Model):
+        label: Annotated[str, pydantic.AfterValidator(lambda label: label.upper())]
+
+    accounts.update_many(accounts.to_objects(Upper))
+    assert accounts.get(1)["label"] == "OLD"
+
+
+@pytest.mark.parametrize("write", [Tablet.upsert, in_session, in_transaction, in_batch, in_async_transaction])
+def test_each_way_to_write_confirms_a_change(write, accounts):
+    account = accounts.scan().to_arrow().to_objects(Model)[0]
+    account.label = "new"
+    write(accounts, account)
+    accounts.update({"id": 1, "label": "other"})
+    in_session(accounts, account)
+    in_batch(accounts, account)
+    assert accounts.get(1)["label"] == "other"
 
 
 @every_class
@@ -227,9 +260,10 @@ def test_a_write_warns_where_it_cannot_know_what_was_changed(accounts):
         credit: int = 0
 
     [item], [pair] = (accounts.scan(columns="id").to_objects(cls) for cls in (Plain, Pair))
-    item.credit = 0
+    unchanged = accounts.get_object(Model, 1)
+    accounts.increment(1, {"credit": 1})
     with pytest.warns(UserWarning, match="writes nothing"):
-        accounts.update_many([item])
+        accounts.update_many([unchanged])
     for made in pair._replace(), dataclasses.replace(item, label="new"):
         with warnings.catch_warnings(action="error"), pytest.raises(UserWarning, match="stores credit"):
             accounts.update(made)
@@ -254,6 +288,11 @@ def test_nested_values_of_other_releases_are_kept(kind, create):
     del found.lines[0]
     orders.upsert(found)
     assert json.loads(orders.get(1)["lines"]) == lines[1:]
+    found = orders.get_object(order, 1)
+    found.lines = [dataclasses.replace(found.lines[0]) if kind == "dataclass" else line(sku="b", n=2), found.lines[0]]
+    found.lines[1].count = 7
+    orders.update(found)
+    assert json.loads(orders.get(1)["lines"]) == [{"sku": "b", "count": 2}, lines[1] | {"n": 7}]
     found = orders.get_object(order, 1)
     orders.update({"id": 1, "lines": []})
     found.note = "new"
