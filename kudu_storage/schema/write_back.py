@@ -28,9 +28,9 @@ from kudu_storage.schema.object_rows import given_fields, row_of
 from kudu_storage.schema.origins import UNREAD_FIELDS, Changes, Origin, Receipt
 from kudu_storage.schema.plain_values import is_nan
 from kudu_storage.schema.round_trips import check_unchanged_default
-from kudu_storage.schema.row_codec import RowOp
 
 if TYPE_CHECKING:
+    from kudu_storage.schema.row_codec import RowOp
     from kudu_storage.schema.schema import Schema
 
 
@@ -43,7 +43,7 @@ def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, table: 
     is_own_row = table == source.table and len(key) == len(source.key) and all(
         field is not None and _is_cell(field, stored_value(field, getattr(record, field.name), record),
                                        origin.row[layout.positions[field.name]]) for field in key)
-    is_tracked, is_update = is_own_row and source.is_latest, kind in (RowOp.UPDATE, RowOp.UPDATE_IGNORE)
+    is_tracked, is_update = is_own_row and source.is_latest, kind.name.startswith("UPDATE")
 
     taken = given_fields(record) if is_update and not is_tracked and is_model(layout.cls) else set(fields)
     if is_update or (is_own_row and kind.is_upsert):
@@ -55,7 +55,7 @@ def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, table: 
                    if column not in source.key and _has_changed(record, origin, fields[name], changes[column])}
         receipt = Receipt(changed)
         origin.receipts.update(dict.fromkeys(changed, receipt))
-        if kind is not RowOp.INSERT_IGNORE:     # It also succeeds if it writes nothing.
+        if kind.name != "INSERT_IGNORE":     # It also succeeds if it writes nothing.
             changes.receipt = receipt
         if is_update and (changed or expect):
             expected = {position_of_field(schema, name) for name in expect} if isinstance(expect, Mapping) else set()
