@@ -2,15 +2,14 @@
 
 B1  An update of the row that the object came from takes the fields that have changed, and those that it expects. Any
     other write takes all fields that were read.
-B2  A field has changed if it may have been assigned, or if its value is not that of its cell, whether the program or a
-    validator has made it so. A field that was sent has changed until that write is confirmed, so a retry takes it.
+B2  A field has changed if it is seen to have been assigned, or if its value is not that of its cell, whether the program
+    or a validator has made it so. A field that was sent has changed until that write is confirmed, so a retry takes it.
 B3  A field that was not read has only its default. Unless the program has set it, no update takes it, and no upsert
     replaces a value of the object's own row with it.
 B4  A nested object that was read keeps what another release of its class has stored in its JSON.
 """
 from __future__ import annotations
 
-import enum
 import json
 from collections.abc import Hashable, Mapping
 from contextlib import suppress
@@ -77,7 +76,7 @@ def _has_changed(record: Any, origin: Origin, field: Field, value: Any) -> bool:
     if not (field.name in origin.layout.positions if receipt is None else receipt.is_confirmed):
         return True
     held, cell = _last_known(origin, field.name)
-    if not origin.layout.notes_assignments and (not _holds(field, record, held) or _is_shared(record, field)):
+    if not origin.layout.notes_assignments and not _holds(field, record, held):
         return True
     return not _is_cell(field, value, cell)
 
@@ -97,13 +96,6 @@ def _held(field: Field, record: Any) -> Any:
 
 def _holds(field: Field, record: Any, held: Any) -> bool:
     return bool(_held(field, record) == held) if field.type.is_json else _held(field, record) is held
-
-
-def _is_shared(record: Any, field: Field) -> bool:
-    """Whether Python has just one object for the field's value, so that assigning it again leaves no trace."""
-    value = getattr(record, field.name, None)
-    return value is None or isinstance(value, bool | enum.Enum) or (type(value) is int and -5 <= value <= 256) \
-        or (type(value) in (str, bytes) and len(value) < 2) or (type(value) is tuple and not value)
 
 
 def _is_cell(field: Field, value: Any, cell: Any) -> bool:

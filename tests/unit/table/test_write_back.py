@@ -96,9 +96,8 @@ def in_async_transaction(tablet, record):
 
 @every_class
 def test_each_way_to_update_leaves_another_writers_column_alone(cls, accounts):
-    accounts.update({"id": 1, "credit": 1001})
     for credit, update in enumerate([Tablet.update, Tablet.update_ignore, in_session, in_transaction, in_batch,
-                                     in_async_transaction], start=1002):
+                                     in_async_transaction], start=2):
         account = accounts.get_object(cls, 1)
         accounts.increment(1, {"credit": 1})
         account.label = update.__name__
@@ -152,7 +151,8 @@ def test_an_assignment_of_the_same_value_is_written(cls, columns, accounts):
     accounts.update({"id": 1, "label": "other", "credit": 2})
     account.label, account.credit = "old", 0
     accounts.update(account)
-    is_unknown = cls is Slotted and columns is not None     # Slots show no assignment of an unread field's default.
+    # A dataclass shows no assignment of the very object that a field holds, unless the field was not read.
+    is_unknown = cls is Slotted or (cls is not Model and columns is None)
     assert accounts.get(1)[:3] == (1, "old", 2 if is_unknown else 0)
 
 
