@@ -81,10 +81,12 @@ class NodeTable(_Lookups, Table):
 
     @cached_property
     def info(self) -> TableInfo:        # type: ignore[override]
+        """The table's metadata, as the masters describe it."""
         return self._open().info
 
     @cached_property
     def client(self) -> Client:         # type: ignore[override]
+        """The node's client in this process."""
         return self._open().client
 
     def get(self, key: Any, *, at: At = None, timeout: Duration = _TIMEOUT_S, linearizable: bool = False,

@@ -191,6 +191,7 @@ class Tls(metaclass=UnlistedInClass):
 
     # -- members and clients (M2) --------------------------------------------------------------------------------------
     def is_member(self, certificate: bytes) -> bool:
+        """Return whether a name in a verified certificate, in DER, matches one of the members."""
         return any(fnmatchcase(name, pattern) for name in names_of(certificate) for pattern in self._members)
 
     def _why_no_member(self, certificate: bytes) -> str:
@@ -202,6 +203,7 @@ class Tls(metaclass=UnlistedInClass):
                                   path=self._paths[0])
 
     def check_server(self, certificate: bytes, peer_text: str) -> None:
+        """Raise ServerNotTrusted unless a server's verified certificate is a member's."""
         if not self.is_member(certificate):
             raise ServerNotTrusted(f"{peer_text} has no member's certificate: {self._why_no_member(certificate)}",
                                    advice="if that server belongs to the group, add one of its names to the members")
