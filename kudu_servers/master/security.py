@@ -43,6 +43,7 @@ _PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_pass
 _TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_seconds", "tsk_rotation_seconds")
 _BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication (M3)
 _WAIT_S: Final = 3.0        # how long a caller waits for keys that are being generated
+_PAGE_WAIT_S: Final = 9.0   # A page's reader does not retry as a client does, so it waits nearly as long as a page may.
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -174,17 +175,17 @@ class ClusterKeys:
         number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
         return None if number is None else self._keys[number]
 
-    async def _until_ready(self) -> None:
+    async def _until_ready(self, wait_s: float) -> None:
         """Wait a limited time for a token signing key, if this master can generate keys and has none yet."""
         if self._keyring.can_make_keys and self._signer() is None:
             self._is_asked = True
             self._changed.notify()
-            await self._changed.until(self._signer, _WAIT_S)
+            await self._changed.until(self._signer, wait_s)
 
     # -- for callers ---------------------------------------------------------------------------------------------------
     async def ca_pem(self) -> str:
         """Return the CA's certificate, followed during a rotation by the previous one, or "" if there is none yet."""
-        await self._until_ready()
+        await self._until_ready(_PAGE_WAIT_S)
         return "" if self._authority is None else "".join(map(ssl.DER_cert_to_PEM_cert, self._authority.trusted))
 
     async def rotate_ca(self, request: pb.RotateCaRequestPB) -> pb.ClusterCaPB:
@@ -207,7 +208,7 @@ class ClusterKeys:
         insists = AUTHZ_TOKENS in request.required_flags
         if not (self._keyring.tokens is not None or insists or (method == "TSHeartbeat" and _wants_keys(message))):
             return
-        await self._until_ready()
+        await self._until_ready(_WAIT_S)
         authority, signer, peer = self._authority, self._signer(), request.peer
         if authority is None or signer is None:
             if insists:
