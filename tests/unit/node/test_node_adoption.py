@@ -179,7 +179,7 @@ def released_tablets():
 @in_loop
 async def test_directories_of_released_versions_are_adopted_or_refused_unchanged(recorded, tmp_path):
     with tarfile.open(recorded.with_suffix(".tar.xz")) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path)
     roots = sorted(path.parent for path in tmp_path.rglob("wals") if (path.parent / "instance").exists())
     assert roots
     for root in roots:
