@@ -25,7 +25,8 @@ OTHER_DEFAULTS = {"rpc_bind_addresses", "webserver_port", "rpc_tls_ciphers", "we
 OWN_FLAGS = {"authz_policy_file", "encryption_key_cmd", "encryption_key_file", "ipki_private_key_password_cmd",
              "log_archive_dir", "log_archive_timeout_sec", "machine_name", "scanner_max_count", "scanner_max_threads",
              "scanner_memory_limit_mb", "scanner_time_budget_ms", "scrub_bytes_per_sec", "scrub_interval_sec",
-             "webserver_admin_password_file", "log_zero_ahead"}
+             "webserver_admin_password_file", "log_zero_ahead", "force_default_num_replicas",
+             "master_addresses_are_seeds", "rpc_member_names"}
 
 
 class Definition(NamedTuple):

@@ -20,6 +20,7 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
+from kudu_storage.client.session import _sessions
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, RowExists
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.table import write_queue
@@ -343,6 +344,8 @@ def test_a_blocking_client_sends_nothing_after_an_interrupted_write(write, monke
             signal.signal(signal.SIGUSR1, handler)
             cluster.resume(*cluster.tservers)
         assert table.increment(1, {"n": 1}) == {"n": 2}
+        for session in _sessions:       # Closing would raise the error of one that has not been collected yet.
+            session.get_pending_errors()
 
 
 @in_loop
