@@ -106,8 +106,7 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
                      for source in service.sources if source.directory_id != own.directory_id
                      and (source.directory_id == own.restored_from or source.tablet_ids & ids)]
         joined = [service for service in catalog.services if _is_named_in(service, own)] or [
-            service for service, source in relatives
-            if root.name == service.name or any(os.path.basename(one.path) == root.name for one in service.sources)]
+            service for service, _ in relatives if root.name in _names_of(service, own)]
         for service in dict.fromkeys(joined):
             _succeed(repository, service, own, since, [source for one, source in relatives if one is service])
         # A log that several names have may have been copied from any of them.
@@ -115,6 +114,12 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
         if not is_continued and (relatives or own.restored_from):
             store_backup(repository, server_roots(root), joined[0].name if joined else root.name, None, None,
                          lambda _: note_progress(), is_automatic=True)
+
+
+def _names_of(service: Service, own: SourceDir) -> set[str]:
+    """Return a service's name, and those of its other directories."""
+    return {service.name, *(os.path.basename(source.path) for source in service.sources
+                            if source.directory_id != own.directory_id)}
 
 
 def _is_named_in(service: Service, own: SourceDir) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import glob
+import itertools
 import os
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -310,7 +311,8 @@ def _record_archive(repository: Repository, root: Path, results: Sequence[Rebuil
 def _candidates(service: Service, source: SourceDir, options: RestoreOptions) -> list[Record]:
     """Return the backups that lead to the requested time, the best first."""
     at, own = options.at, [record for record in source.records if _is_on_branch(source, record, options.timeline)]
-    borrowed = [record for record in service.records if record not in source.records and source.continues(record)]
+    borrowed = list(filter(source.continues, itertools.takewhile(
+        lambda record: record not in source.records, service.records)))
     records = [*borrowed, *(record for record in own if not source.is_outdated(record))]
     if service.records and not records and (source.records or source.restored_from or source in service.current):
         others = " or ".join(str(other) for other in service.sources if other.records)
