@@ -16,7 +16,7 @@ from kudu_storage import archive
 from kudu_storage.archive import opening
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.main import root
-from kudu_storage.errors import DiskError, InvalidArgument, MissingOperations
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument
 
 pytestmark = pytest.mark.slow
 GUIDE = Path(__file__).resolve().parents[3] / "docs/recovery.md"
@@ -256,7 +256,7 @@ class Life:
         for place, (time, numbers) in enumerate(self.times):
             try:
                 assert self.service.restored(at=time) == numbers, place
-            except MissingOperations as refusal:
+            except CorruptionError as refusal:
                 assert place < self.may_have_expired and refusal.advice, place
 
 
