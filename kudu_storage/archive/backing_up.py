@@ -112,11 +112,11 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
                 copy, backup_id, base, lambda *counts: progress and progress(BackupProgress("copying", *counts))))
             _write_record(repository, home, record, claim)
         if not is_automatic:
-            withdraw_automatic(repository, record.directory_id, home)
+            warnings += withdraw_automatic(repository, record.directory_id, home)
         if any(one.directory_id != record.directory_id for one in newest) \
                 or is_there(repository.notice_for(record.directory_id)):
             with open_catalog(repository, scratch) as catalog:
-                warnings += map(str, settle(repository, catalog.find(name), record.directory_id))
+                warnings += map(str, settle(catalog.find(name), record.directory_id))
         return BackupReport(name, backup_info(record), tuple(warnings))
 
 
@@ -214,6 +214,8 @@ def _require_name(record: Record, earlier: Sequence[Record], repository: Reposit
     ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
     if earlier and not (record.restored and record.restored.name == record.name) and not any(
             one.directory_id == record.directory_id or one.path == record.path or one.manifest.source_id in ids
+            # The backup of an empty log has no id.
+            or (not one.manifest.source_id and record.manifest.source_id in {*record.archived_logs} - {*one.other_logs})
             for one in earlier):
         raise InvalidArgument(f"the name {record.name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
                               path=str(repository.root), advice="another name, with --name or the argument name")

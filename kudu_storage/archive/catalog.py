@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -55,7 +56,7 @@ class Catalog:
             for record in records:
                 sources[record.directory_id].records.append(record)
             if records or corrupt:
-                yield Service(records[0].name if records else home.name, home, list(sources.values()),
+                yield Service(self.repository, records[0].name if records else home.name, home, list(sources.values()),
                               read_successions(home), corrupt)
 
     def _read_histories(self, archive: Archive) -> None:
@@ -86,7 +87,8 @@ class Catalog:
             for branch in history.branches:
                 if branch.timeline.directory_id not in known and not self.is_retired(branch):
                     source = self._source_of(branch)
-                    if tablet_id in ids or source.directory_id in chosen or source.restored_from in own_ids \
+                    if (tablet_id in ids and not _is_original(branch, source, service)) \
+                            or source.directory_id in chosen or source.restored_from in own_ids \
                             or (source.path in paths and tablet_id not in earlier):
                         known.add(source.directory_id)
                         service.sources.append(source)
@@ -96,12 +98,16 @@ class Catalog:
                     source.logs[tablet_id] = own
 
     def _only_archived(self) -> Iterator[Service]:
-        known = {one for service in self.services for source in service.sources for one in source.tablet_ids}
+        sources = [source for service in self.services for source in service.sources]
+        known = {"", *(source.directory_id for source in sources)}
         for tablet_id, history in self.histories.items():
-            if tablet_id not in known and not all(map(self.is_retired, history.branches)):
+            if any(tablet_id in source.tablet_ids for source in sources):
+                history = copy.copy(history)
+                history.branches = [one for one in history.branches if one.timeline.directory_id not in known]
+            if not all(map(self.is_retired, history.branches)):
                 source = self._source_of(history.branches[0])
                 source.logs[tablet_id] = history
-                yield Service(tablet_id, self.repository.home_of(tablet_id), [source])
+                yield Service(self.repository, tablet_id, self.repository.home_of(tablet_id), [source])
 
     def _source_of(self, branch: Branch) -> SourceDir:
         origin = self.origin_of(branch)
@@ -156,10 +162,18 @@ class Catalog:
                         own = sources.setdefault(found.directory_id, found)
                         own.logs[tablet_id] = own.part_of(history, tablet_id)
         home = self.repository.home_of(name)
-        return [Service(name, home, list(sources.values()), read_successions(home))] if sources else []
+        return [Service(self.repository, name, home, list(sources.values()), read_successions(home))] if sources else []
 
     def select(self, name: str | None) -> list[Service]:
         return self.services if name is None else [self.find(name)]
+
+
+def _is_original(branch: Branch, source: SourceDir, service: Service) -> bool:
+    """Return whether a timeline is of a directory with another name, and older than the whole service."""
+    owner = branch.timeline.owner
+    return owner is not None and source.path != "" and not source.restored_from \
+        and all(owner.since < record.started for record in service.records) \
+        and os.path.basename(source.path) not in service.directory_names(source.directory_id)
 
 
 def _restore_of(record: Record) -> tuple[str, int]:

@@ -124,7 +124,7 @@ class _Check:
                     return replace(self, catalog=catalog).run(catalog.find(service.name))
             try:
                 source = service.pick(None, self.branch)
-                problems += self._age_problems(source)
+                problems += self._age_problems(service, source)
                 problems += self._lag_problems(source)
                 problems += self._file_problems(service, source)
                 restored = restore_source(self.catalog, service, source, out, RestoreOptions(
@@ -138,21 +138,21 @@ class _Check:
         return CheckReport(service.name, sum(result.count for result in restored.results),
                            max(filter(None, (result.last_time for result in restored.results)), default=None),
                            tuple(dict.fromkeys(problems)),
-                           (*restored.warnings, *late_writes(self.catalog, service),
+                           (*restored.warnings, *late_writes(service),
                             *writes_of_copies(self.catalog, source)))
 
     def _age_s(self, timestamp: int) -> float:
         return to_micros(self.started - timestamp) / 1e6
 
-    def _age_problems(self, source: SourceDir) -> Iterator[str]:
+    def _age_problems(self, service: Service, source: SourceDir) -> Iterator[str]:
         if self.max_age_s is None:
             return
-        if not source.records:
+        if not (records := source.records or list(filter(source.continues, service.records))):
             yield f"branch {source} has no backup of its own"
-        elif (age_s := self._age_s(source.records[-1].started)) > self.max_age_s:
+        elif (age_s := self._age_s(records[-1].started)) > self.max_age_s:
             yield f"the newest backup is {duration_text(age_s)} old, which is more than {duration_text(self.max_age_s)}"
         elif age_s < -_AHEAD_S_MAX:
-            yield f"the newest backup is dated {time_text(source.records[-1].started)}, so a clock is or was wrong"
+            yield f"the newest backup is dated {time_text(records[-1].started)}, so a clock is or was wrong"
 
     def _lag_problems(self, source: SourceDir) -> Iterator[str]:
         if self.max_lag_s is None:

@@ -34,7 +34,7 @@ def choose(location: AnyPath, branch: str, *, key: Key = None, old_keys: Sequenc
                 if len(names) == 1 and len(catalog.histories[tablet_id].branches) > 1:
                     catalog.histories[tablet_id].choose(names[0])
             if service.records:
-                service.record(repository, service.succession(source.directory_id, service.sources,
+                service.record(service.succession(source.directory_id, service.sources,
                                                               *service.beginning_of(source)))
                 repository.delete(repository.notice_for(source.directory_id))
         return [service.name for service in found]

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kudu_storage.archive.access import AnyPath, Key, opened
@@ -93,17 +93,23 @@ def _remove_tree(repository: Repository, directory: Location) -> None:
         directory.rmtree()
 
 
-def withdraw_automatic(repository: Repository, directory_id: str, named: Location) -> None:
-    """Take a directory out of the names that only an opening has given it, now that a backup has given it one."""
+def withdraw_automatic(repository: Repository, directory_id: str, named: Location) -> Iterator[str]:
+    """Take a copy out of the name that only its opening has given it, now that a backup has given it another.
+
+    A name that `restore_if_missing` uses stays. This yields a warning for it if no backup has ever had that name.
+    """
     for home in repository.homes():
         with contextlib.suppress(OSError):      # It is another user's, or backups may not delete.
             records = [] if home == named else read_records(home)[0]
             own = [record for record in records if record.directory_id == directory_id]
-            if own and own[-1] is records[-1] and all(record.is_automatic for record in records):
-                own = records       # The name would otherwise lead to an earlier directory of the service.
-            elif any(one.is_final and one.directory_id == directory_id for one in read_successions(home).values()):
+            if not own or not all(record.is_automatic for record in own):
                 continue
-            if own and all(record.is_automatic for record in own):
-                for record in own:
+            is_unnamed = all(record.is_automatic for record in records)
+            if not any(one.is_final for one in read_successions(home).values()):
+                # The name would otherwise lead to an earlier directory of the copy.
+                for record in records if is_unnamed and own[-1] is records[-1] else own:
                     repository.delete(home / RECORDS / record.id)
                 delete_unused_packs(repository, home)
+            elif is_unnamed:
+                yield (f"the option restore_if_missing restores this directory as {own[0].name!r}, and needs regular "
+                       "backups with that name")

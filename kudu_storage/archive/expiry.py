@@ -96,7 +96,7 @@ class _Plan:
 
     def __init__(self, service: Service, retention: Retention) -> None:
         self.service, self._retention, self._checks = service, retention, PackChecks(service.home)
-        # Clones of a volume fork its logs, and nothing expires until the user chooses one (services.S4).
+        # Clones of a volume fork its logs, and nothing expires until the user chooses one (archive/services.S4).
         self.forked = {source: fork for source in service.current if (fork := source.clone_error())}
         self.problems = [*corrupt_records(service), *(f"nothing expires: {fork}" for fork in self.forked.values())]
         oldest = {source: self._oldest_kept(source) for source in service.current}
@@ -171,7 +171,7 @@ class _Deletion:
             needed = [record for record in _still_needed(self._repository, home, is_dry=True)[0]
                       if record.id not in self._deleted]
         else:
-            self._write(partial(plan.service.record, self._repository))
+            self._write(plan.service.record)
             backed_up = {record.directory_id for record in self._catalog.records if record.id not in self._deleted}
             for branch in retired:
                 if branch.timeline.directory_id not in backed_up:

@@ -2,9 +2,11 @@
 
 N1  Only a repository that can be read and written, and lacks the name, lets a missing directory start empty.
 N2  A directory with `restore_if_missing` has the name, and a backup that leads to its writes, before the first one.
-N3  Any other copy or restore gets both before its first segment is archived. It has the service's name if it has taken
-    the service's place, or has that name itself. Otherwise it has its own.
-N4  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
+N3  It takes the name only if it is the service already, or a complete copy or a restore of it. Any other is refused,
+    whether or not the record of its replacement has expired.
+N4  Any other copy or restore gets a name and a backup before its first segment is archived. It has the service's name
+    if it has taken the service's place, or has that name itself. Otherwise it has its own.
+N5  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ from kudu_storage.archive.restoring import restore
 from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import SourceDir, identity_of_root, logs_of
 from kudu_storage.archive.stored.claims import claimed
-from kudu_storage.archive.stored.files import Repository, read
+from kudu_storage.archive.stored.files import Repository, is_there, read
 from kudu_storage.archive.stored.records import Restored
 from kudu_storage.archive.succeeding import begin, is_here, replaced_error, take_over
 from kudu_storage.background.deferred_logging import get_logger
@@ -42,14 +44,16 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.file_system import contents
 from kudu_storage.fs.files.checked_json import decode_checked
-from kudu_storage.fs.files.layout import BACKUPS, WALS
+from kudu_storage.fs.files.layout import BACKUPS, WALS, segment_name
 from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.server_keys import provider_for_open
 from kudu_storage.fs.files.staged_directory import INNER_STAGING, StagedDirectory
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
+from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.lineage import RESTORED
-from kudu_storage.wal.manifest import MANIFEST_NAME
+from kudu_storage.wal.log_files import heal
 from kudu_storage.wal.way_out import command
 
 _log = get_logger(__name__)
@@ -59,7 +63,7 @@ _Store = TypeVar("_Store", bound=Closable)
 
 def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location: str, key: bytes | None,
                   timeout_s: float | None) -> _Store:
-    """Restore a directory if it is missing, open it, and make it the service (N1, N2). Raises as restore()."""
+    """Restore a directory if it is missing, open it, and make it the service (N1 to N3). Raises as restore()."""
     root, deadline, since = roots.wal_root, time.monotonic() + (math.inf if timeout_s is None else timeout_s), 0
 
     def pause() -> None:
@@ -72,16 +76,22 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
         try:
             with access.opened(location, key) as repository, _alone(root, pause):
                 if was_missing := _is_missing(root):
-                    _restore(repository, roots, key)
-                since, is_settled = access.now(), not was_missing and _is_settled(repository, root)
+                    _restore(repository, root, key)
+                is_reachable = _take_name(repository, root, is_required=was_missing)
+                has_moved, since = is_reachable and _has_archived_elsewhere(repository, root), access.now()
         except DirectoryLocked:     # Containers that mount one volume do not share its parent.
             pause()
     store = open_store()
     try:
-        if not is_settled:
+        if is_reachable:
             with contextlib.nullcontext() if was_missing else _only_warning(repository, root), \
-                    access.opened(location, key), _alone(root, pause):
-                _claim(repository, roots, key, since)
+                    access.opened(location, key), _alone(root, pause), \
+                    open_catalog(repository, may_be_empty=True) as catalog:
+                if (service := _service_at(catalog, root)) is None:
+                    service = Service(repository, root.name, repository.home_of(root.name), [])
+                    take_over(service, root, since)
+                if has_moved or not _is_backed_up(catalog, service, root):
+                    _back_up(repository, root, service.name, None)
     except BaseException:
         store.close()
         raise
@@ -89,7 +99,7 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
 
 
 def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> None:
-    """N3, for a directory that was opened at the hybrid time `since`. A failure is only a warning."""
+    """N4, for a directory that was opened at the hybrid time `since`. A failure is only a warning."""
     def pause() -> None:
         note_progress()
         time.sleep(_POLL_S)
@@ -101,55 +111,63 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
         own = _describe(root)
         if any(record.directory_id == own.directory_id for record in catalog.records):
             return
-        ids = {files.tablet_id or tablet_id_in(root) for files in logs_of(server_roots(root))}
-        relatives = [(service, source) for service in catalog.services if service.records or service.recorded
-                     for source in service.sources if source.directory_id != own.directory_id
-                     and (source.directory_id == own.restored_from or source.tablet_ids & ids)]
-        joined = [service for service in catalog.services if _is_named_in(service, own)] or [
-            service for service, _ in relatives if root.name in _names_of(service, own)]
-        for service in dict.fromkeys(joined):
-            _succeed(repository, service, own, since, [source for one, source in relatives if one is service])
-        # A log that several names have may have been copied from any of them.
-        is_continued = _is_continued(joined, root) and len({service for service, _ in relatives}) == 1
-        if not is_continued and (relatives or own.restored_from):
-            store_backup(repository, server_roots(root), joined[0].name if joined else root.name, None, None,
-                         lambda _: note_progress(), is_automatic=True)
-
-
-def _names_of(service: Service, own: SourceDir) -> set[str]:
-    """Return a service's name, and those of its other directories."""
-    return {service.name, *(os.path.basename(source.path) for source in service.sources
-                            if source.directory_id != own.directory_id)}
-
-
-def _is_named_in(service: Service, own: SourceDir) -> bool:
-    return any(one.directory_id == own.directory_id for one in service.recorded.values())
-
-
-def _succeed(repository: Repository, service: Service, own: SourceDir, since: int, relatives: list[SourceDir]) -> None:
-    """Record that a directory follows the service, if it has that one's path or that one has left this host."""
-    others = [source for source in service.current if source.directory_id != own.directory_id]
-    ended = [source for source in others if (source.path == own.path and (own.restored_from or source in relatives))
-             or (source in relatives and is_here(source) is False)]
-    if ended and not _is_named_in(service, own):
-        previous = max(ended, key=lambda source: (bool(source.records), source.first_used))
-        begin(repository, service, Path(own.path),
-              service.succession(own.directory_id, ended, previous.directory_id, since))
-
-
-def _is_continued(services: list[Service], root: Path) -> bool:
-    """Return whether the backups of its originals lead to a directory's writes. A restored tablet has a new log."""
-    return any(service.records for service in services) and not (is_dir(root / WALS) and _restore_in(root))
-
-
-def _restore_in(root: Path) -> Restored | None:
-    return decode_checked(read(root / RESTORED) or b"", lambda stored: Restored(*stored))
+        relatives = {service: found for service in catalog.services if (found := _relatives(service, own))}
+        joined = [service for service in catalog.services if service.names(own.directory_id)] or [
+            service for service in relatives if root.name in service.directory_names(own.directory_id)]
+        for service in joined:
+            if service.records and not service.names(own.directory_id):
+                _succeed(service, own, since)
+        if joined and joined[0].records:
+            if not _is_backed_up(catalog, joined[0], root):
+                _back_up(repository, root, joined[0].name, note_progress)
+        elif own.restored_from or (relatives and not joined):
+            _back_up(repository, root, root.name, note_progress)
 
 
 def _describe(root: Path) -> SourceDir:
-    restored = _restore_in(root)
+    restored = decode_checked(read(root / RESTORED) or b"", lambda stored: Restored(*stored))
     return SourceDir(identity_of_root(root), os.uname().nodename, os.path.realpath(root),
-                     restored.directory_id if restored else "")
+                     *((restored.directory_id, restored.timestamp) if restored else ("", 0)))
+
+
+def _log_ids(root: Path) -> set[str]:
+    return {files.tablet_id or tablet_id_in(root) or "" for files in logs_of(server_roots(root))}
+
+
+def _relatives(service: Service, own: SourceDir) -> list[SourceDir]:
+    """Return the other sources of which a directory may be a restore or a copy."""
+    ids = _log_ids(Path(own.path))
+    return [source for source in service.sources if source.directory_id != own.directory_id
+            and (source.directory_id == own.restored_from or source.tablet_ids & ids)]
+
+
+def _succeed(service: Service, own: SourceDir, since: int) -> None:
+    """Record that a directory follows the service, if it has that one's path or that one has left this host."""
+    relatives = _relatives(service, own)
+    ended = [source for source in service.current if source.directory_id != own.directory_id and (
+        (source.path == own.path and own.restored_from)
+        or (source in relatives and (source.path == own.path or is_here(source) is False)))]
+    if ended:
+        previous = max(ended, key=lambda source: (bool(source.records), source.first_used))
+        begin(service, Path(own.path),
+              service.succession(own.directory_id, ended, previous.directory_id, since))
+
+
+def _is_backed_up(catalog: Catalog, service: Service, root: Path) -> bool:
+    """Return whether a service's backups lead to all that a directory archives."""
+    own, is_log = _describe(root), not is_dir(root / WALS)
+    if records := [record for record in service.records if record.directory_id == own.directory_id]:
+        # Only a backup has the name of an encrypted table.
+        return is_log or records[-1].key is None or _log_ids(root) <= records[-1].ends.keys()
+    # A restored tablet has a new log, and a log that several names have may stem from any of them.
+    return bool(service.records) and (is_log or not own.restored_from) \
+        and [one for one in catalog.services if _relatives(one, own)] == [service]
+
+
+def _back_up(repository: Repository, root: Path, name: str, note_progress: Callable[[], None] | None) -> None:
+    roots = server_roots(root)
+    store_backup(repository, roots, name, provider_for_open(logs_of(roots)[0].wal_dir), None,
+                 note_progress and (lambda _: note_progress()), is_automatic=True)
 
 
 # -- restore_if_missing ------------------------------------------------------------------------------------------------
@@ -157,25 +175,27 @@ def _is_missing(root: Path) -> bool:
     if is_dir(root / INNER_STAGING):
         with StagedDirectory(str(root), Disk(), is_inside=True):
             pass        # It takes back what a killed restore has moved into a mount point.
-    return not set(contents(root)) - {"lost+found"} and not (root / MANIFEST_NAME).exists()
+    return all(name == "lost+found" or name.startswith(".kudu") for name in contents(root))
 
 
 def _service_at(catalog: Catalog, root: Path) -> Service | None:
-    """Return the service with the directory's name, or else the one that is backed up from its path as another."""
+    """Return the service with a directory's name, or else the one whose directory has its path, or else its name."""
     home, path = catalog.repository.home_of(root.name), os.path.realpath(root)
     if f"{BACKUPS}/{home.name}" in catalog.unreadable:
         raise DiskError(f"this user may not read the backups of {root.name!r}", path=str(home))
-    found = [service for service in catalog.services if service.home == home] or [
-        service for service in catalog.services if service.records and any(one.path == path for one in service.current)]
+    paths = {service: [source.path for source in service.current] for service in catalog.services if service.records}
+    found = [service for service in catalog.services if service.home == home] \
+        or [service for service in paths if path in paths[service]] \
+        or [service for service in paths if root.name in map(os.path.basename, paths[service])]
     if len({frozenset(one.directory_id for one in service.current) for service in found}) > 1:
-        raise InvalidArgument(f"the services {', '.join(repr(service.name) for service in found)} have this path",
-                              path=str(root), advice="an archive of its own for each, or a directory with its name")
+        raise InvalidArgument(f"the services {', '.join(repr(service.name) for service in found)} have directories "
+                              "with this name", path=str(root),
+                              advice="an archive of its own for each, or a directory with the name of its backups")
     return max(found, key=lambda service: [one.started for one in service.records[-1:]]) if found \
         else next(iter(catalog.of_directory(root.name)), None)
 
 
-def _restore(repository: Repository, roots: ServerRoots, key: bytes | None) -> None:
-    root = roots.wal_root
+def _restore(repository: Repository, root: Path, key: bytes | None) -> None:
     if isinstance(repository.root, Path) and not is_dir(repository.root):
         raise NotFound("the archive does not exist, so it cannot show whether there is anything to restore",
                        path=str(repository.root),
@@ -183,6 +203,8 @@ def _restore(repository: Repository, roots: ServerRoots, key: bytes | None) -> N
     with open_catalog(repository, may_be_empty=True) as catalog:
         service = _service_at(catalog, root)
     if service is not None:
+        if set(contents(root)) - {"lost+found"}:
+            heal(str(root), Disk(), create=True)        # It removes the hidden files that `rm DIR/*` leaves of a log.
         report = restore(repository.address, service.name, root, surviving=False, key=key)
         for warning in report.warnings:
             _log.warning("%s: %s", root, warning)
@@ -192,43 +214,47 @@ def _restore(repository: Repository, roots: ServerRoots, key: bytes | None) -> N
             pass
 
 
-def _is_settled(repository: Repository, root: Path) -> bool:
-    """Return whether a directory that exists needs nothing more. Raises InvalidArgument if it has been replaced."""
-    own = identity_of_root(root)
+def _take_name(repository: Repository, root: Path, *, is_required: bool) -> bool:
+    """Make a directory that exists the service for good (N3). Returns False if the repository cannot be used."""
+    if _is_missing(root):
+        return True
     try:
         with open_catalog(repository, may_be_empty=True) as catalog:
-            service = _service_at(catalog, root)
-    except (KuduStorageError, OSError) as error:
-        _log.warning("%s: it is opened as it is, because its repository cannot be read: %s", root, error)
-        return True
-    if service is None:
+            if (service := _service_at(catalog, root)) is None:
+                return True
+            own, last = _describe(root), list(service.recorded.values())[-1:]
+            if service.successor_of(own.directory_id) or not (is_required or _stands_for(service, own)):
+                raise replaced_error(service, own)
+            if not any(one.is_final and one.directory_id == own.directory_id for one in last) \
+                    and (is_required or len(service.current) == 1):
+                take_over(service, root, access.now())
+            return True
+    except (NotFound, OSError) as error:
+        if is_required:
+            raise
+        _log.warning("%s: it is opened as it is, because its repository cannot be used: %s", root, error)
         return False
-    if service.successor_of(own) is not None:
-        raise replaced_error(repository, service, own)
-    return _has_name(service, own) and _has_backup(service, own, root)
 
 
-def _has_name(service: Service, directory_id: str) -> bool:
-    return any(one.directory_id == directory_id and one.is_final for one in list(service.recorded.values())[-1:])
+def _stands_for(service: Service, own: SourceDir) -> bool:
+    """N3. A restore of an earlier time counts too, if it was made after the service's last use."""
+    if any(one.directory_id == own.directory_id for one in (*service.current, *list(service.recorded.values())[-1:])):
+        return True
+    if service.source(own.directory_id) is not None:
+        return False
+    records = [read_record(files.wal_dir) for files in logs_of(server_roots(own.path))]
+    ends = {(record.timeline, record.sequence) for record in records if record}
+    return all((source.directory_id == own.restored_from and source.last_used <= own.restored_at)
+               or (source in _relatives(service, own) and source.logs and all(
+                   (history.branches[-1].name, history.branches[-1].last) in ends for history in source.logs.values()))
+               for source in service.current)
 
 
-def _has_backup(service: Service, directory_id: str, root: Path) -> bool:
-    return any(record.directory_id == directory_id for record in service.records) \
-        or (_restore_in(root) is not None and _is_continued([service], root))
-
-
-def _claim(repository: Repository, roots: ServerRoots, key: bytes | None, since: int) -> None:
-    """N2."""
-    root, own = roots.wal_root, _describe(roots.wal_root)
-    with open_catalog(repository, may_be_empty=True) as catalog:
-        service = _service_at(catalog, root) or Service(root.name, repository.home_of(root.name), [])
-        if not _has_name(service, own.directory_id):
-            known = service.source(own.directory_id)
-            # One that was created while the service's disk was away must not end the service (services.S5).
-            if own.restored_from or service.current in ([], [known]):
-                take_over(repository, service, root, since)
-        if not _has_backup(service, own.directory_id, root):
-            store_backup(repository, roots, service.name, access.provider_for(key), None, None, is_automatic=True)
+def _has_archived_elsewhere(repository: Repository, root: Path) -> bool:
+    """Return whether a log's last archived segment is not here, so that earlier backups may not lead to the next."""
+    records = [read_record(files.wal_dir) for files in logs_of(server_roots(root))] if is_dir(root) else []
+    return any(record.sequence and not is_there(repository.root / record.timeline / segment_name(record.sequence))
+               for record in records if record)
 
 
 @contextlib.contextmanager
@@ -242,7 +268,7 @@ def _only_warning(repository: Repository, root: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _alone(root: Path, pause: Callable[[], None]) -> Iterator[None]:
-    """N4. The lock is on the parent, because the directory may be missing."""
+    """N5. The lock is on the parent, because the directory may be missing."""
     parent = os.path.dirname(os.path.realpath(root))
     make_parents(parent, Permissions(os.geteuid(), os.getegid(), 0, 0), Disk())
     with contextlib.ExitStack() as stack:

@@ -78,7 +78,10 @@ class _SourceArchive(Archive):
     def history(self, tablet_id: str, server_uuid: str | None = None) -> History:
         if tablet_id not in self._histories:
             whole = super().history(tablet_id, self._record.server_uuid if self._record else None)
-            self._histories[tablet_id] = whole if self._record is None else self._source.part_of(whole, tablet_id)
+            # A log that is named by its tablet id may have the branches of several directories.
+            is_mixed = self._record is None and any(branch.timeline.directory_id != self._source.directory_id
+                                                    for branch in self._source.branches)
+            self._histories[tablet_id] = whole if is_mixed else self._source.part_of(whole, tablet_id)
         return self._histories[tablet_id]
 
     def has(self, tablet_id: str) -> bool:

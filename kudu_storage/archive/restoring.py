@@ -154,8 +154,8 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
             report = restore_source(catalog, service, source, target, options)
         if take_over or (options.replaces and exists(target / RESTORED)):
             with contextlib.suppress(*(() if take_over else (OSError,))):       # The first opening records it too.
-                record_restore(catalog, service, target, source, ends_all=take_over)
-        return replace(report, warnings=(*report.warnings, *late_writes(catalog, service)))
+                record_restore(service, target, source, ends_all=take_over)
+        return replace(report, warnings=(*report.warnings, *late_writes(service)))
 
     with access.opened(location, key, old_keys) as repository:
         for _ in range(_ATTEMPTS):

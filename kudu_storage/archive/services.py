@@ -1,7 +1,8 @@
 """Says which of the directories that have used a name is the service, and which one was at an earlier time.
 
 S1  Only a succession ends a directory. An opening, a restore or `choose` records it, and whom it follows since when.
-S2  A directory that backs up or archives again after its end counts again, unless the succession is final.
+S2  A directory that backs up or archives again after its end counts again. After a final succession, it must
+    outlast its successor by ten minutes for that, as when a deploy has failed.
 S3  Several directories that count are a fork. Nothing is then restored without a choice, and each keeps its backups.
 S4  Clones of a volume are one directory, whose logs fork. Nothing is then restored or expired without a choice.
 S5  A copy or a restore at the path of the service succeeds it. A directory that was created empty there does not, since
@@ -10,17 +11,22 @@ S5  A copy or a restore at the path of the service succeeds it. A directory that
 """
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import Final
 
 from kudu_storage.archive import access
 from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import RECORDS, Repository, is_there
 from kudu_storage.archive.stored.records import Record, Succession
-from kudu_storage.common.hybrid_time import time_text
+from kudu_storage.common.hybrid_time import from_micros, time_text
 from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.wal.way_out import command
+
+_HANDOVER: Final = from_micros(600_000_000)     # how long a former owner may go on after its successor, in a deploy
 
 
 @dataclass(eq=False)
@@ -32,6 +38,7 @@ class Service:
         corrupt: The ids of the backups whose records cannot be read.
     """
 
+    repository: Repository
     name: str
     home: Location
     sources: list[SourceDir]
@@ -55,6 +62,14 @@ class Service:
     def source(self, directory_id: str) -> SourceDir | None:
         return next((source for source in self.sources if source.directory_id == directory_id), None)
 
+    def names(self, directory_id: str) -> bool:
+        """Return whether a recorded succession has made a directory the service."""
+        return any(one.directory_id == directory_id for one in self.recorded.values())
+
+    def directory_names(self, but: str) -> set[str]:
+        """Return its own name, and those of all its directories but the one with this id."""
+        return {self.name, *(os.path.basename(source.path) for source in self.sources if source.directory_id != but)}
+
     def branch(self, name: str) -> SourceDir | None:
         """Return the source with this id, or with a timeline of this name."""
         return next((source for source in self.sources
@@ -75,8 +90,11 @@ class Service:
     @cached_property
     def current(self) -> list[SourceDir]:
         """The sources that count (S1, S2)."""
-        return [source for source in self.sources if (ending := self._endings.get(source.directory_id)) is None
-                or (not ending.is_final and source.has_passed(ending.ended[source.directory_id]))] or self.sources
+        left = [source for source in self.sources if (ending := self._endings.get(source.directory_id)) is None
+                or (not ending.is_final and self.has_gone_on(source))]
+        outlasting = max((source.last_used for source in left), default=0) + _HANDOVER
+        return [source for source in self.sources if source in left
+                or (self.has_gone_on(source) and source.last_archived > outlasting)] or self.sources
 
     def has_gone_on(self, source: SourceDir) -> bool:
         """Return whether a source has stored more after it was first ended."""
@@ -154,15 +172,16 @@ class Service:
         return source
 
     def fork_error(self, sources: list[SourceDir]) -> InvalidArgument:
+        choices = " or ".join(command("archive", "choose", self.repository.public, source.id) for source in sources)
         return InvalidArgument(f"{self.name!r} has forked into the branches {', '.join(map(str, sources))}",
-                               advice="`kudu-storage archive choose` with the real service's branch, or `archive "
-                                      "restore --branch`; a copy that stays in use needs `archive backup --name`")
+                               advice=f"name the real service with {choices}, or use `archive restore --branch`; a "
+                                      "copy that stays in use needs `archive backup --name`")
 
     # -- recording -----------------------------------------------------------------------------------------------------
-    def record(self, repository: Repository, *successions: Succession) -> None:
+    def record(self, *successions: Succession) -> None:
         """Store these, after all that are only implied so far (S5). Raises OSError."""
         for one in (*self._implied, *successions):
-            one.write(repository, self.home, access.now())
+            one.write(self.repository, self.home, access.now())
 
     def succession(self, directory_id: str, ended: list[SourceDir], previous: str, since: int) -> Succession:
         return Succession(directory_id, {source.directory_id: source.progress for source in ended
@@ -181,7 +200,7 @@ class Service:
         paths, originals = {newer.path, *(record.path for record in newer.records)} - {""}, self._originals_of(newer)
         return [older for older in self.sources if older is not newer and older.path in paths and newer.follows(older)
                 and (newer.restored_from or older in originals or set(self._originals_of(older)) & set(originals)
-                     or not (older.records or self._originals_of(older)))]
+                     or (self.records and not (older.records or self._originals_of(older))))]
 
     def _originals_of(self, source: SourceDir) -> list[SourceDir]:
         """Return the sources of which one may be a copy."""

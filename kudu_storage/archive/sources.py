@@ -90,7 +90,7 @@ class SourceDir:
                    for tablet_id, end in record.ends.items())
 
     def clone_error(self, at: int | None = None) -> InvalidArgument | None:
-        """Return the error for a log that has forked within this directory before a hybrid time (services.S4)."""
+        """Return the error for a log that has forked within this directory before a hybrid time."""
         for history in self.logs.values():
             own = [branch for branch in history.current() if branch.timeline.directory_id == self.directory_id != ""]
             own = [one for one in own if not any(_was_left_for(one, other) for other in own if other is not one)]
@@ -152,7 +152,7 @@ def _was_left_for(older: Branch, newer: Branch) -> bool:
     """Return whether a directory went on in another branch, although the segments that show it cannot be read."""
     if set(older.truncations) < set(newer.truncations) and older.outline(older.last) is None:
         return True
-    owner = newer.timeline.owner        # `expire` shortens a timeline only while there is no fork (services.S4).
+    owner = newer.timeline.owner        # `expire` shortens a timeline only without a fork (archive/services.S4).
     return owner is not None and older.end_timestamp <= owner.since and is_there(newer.timeline.location / EXPIRED)
 
 

@@ -1,4 +1,4 @@
-"""Decides, on a directory's own host, whether it succeeds the service of a name, and records that (services.S1)."""
+"""Decides, on a directory's own host, whether it succeeds the service of a name, and records that."""
 from __future__ import annotations
 
 import os
@@ -9,7 +9,6 @@ from kudu_storage.archive import access
 from kudu_storage.archive.catalog import Catalog
 from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import SourceDir, identity_of_root, permissions_for_home
-from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.records import Succession, read_successions
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.roots import server_roots
@@ -26,23 +25,23 @@ def is_here(source: SourceDir) -> bool | None:
         return False if isinstance(error, FileNotFoundError) else None
 
 
-def begin(repository: Repository, service: Service, root: Path, succession: Succession) -> None:
+def begin(service: Service, root: Path, succession: Succession) -> None:
     """Record a succession of the directory at this path. Raises OSError."""
-    repository.create_home(service.home, permissions_for_home(server_roots(root), service.home))
-    service.record(repository, succession)
+    service.repository.create_home(service.home, permissions_for_home(server_roots(root), service.home))
+    service.record(succession)
 
 
-def record_restore(catalog: Catalog, service: Service, root: Path, original: SourceDir, *, ends_all: bool) -> None:
+def record_restore(service: Service, root: Path, original: SourceDir, *, ends_all: bool) -> None:
     """Record that a restored directory follows the source at its path from now on, or all of them. Raises OSError."""
     path = os.path.realpath(root)
     ended = [source for source in service.sources if ends_all or source.path == path]
     previous = [source for source in service.current if source in ended and (source.records or source is original)]
     if (directory_id := identity_of_root(root)) != original.directory_id:       # Tables may have been added to that.
-        begin(catalog.repository, service, root, service.succession(
+        begin(service, root, service.succession(
             directory_id, ended, (previous[0] if len(previous) == 1 else original).directory_id, access.now()))
 
 
-def take_over(repository: Repository, service: Service, root: Path, since: int) -> None:
+def take_over(service: Service, root: Path, since: int) -> None:
     """Make a directory the service for good, and tell the archivers of all others. Raises OSError."""
     own = identity_of_root(root)
     previous = next((source.directory_id for source in service.current if source.directory_id != own), "")
@@ -50,45 +49,45 @@ def take_over(repository: Repository, service: Service, root: Path, since: int) 
     succession = service.succession(own, service.sources, *beginning)
     unused: dict[str, dict[str, int]] = {one.directory_id: {} for one in service.recorded.values()
                                          if one.directory_id != own}
-    begin(repository, service, root, succession._replace(ended=unused | succession.ended, is_final=True))
+    begin(service, root, succession._replace(ended=unused | succession.ended, is_final=True))
     # Of two that take over at once, at least one sees the other here, and the later one in the list wins.
     *earlier, last = read_successions(service.home).values()
     for directory_id in {*(one.directory_id for one in earlier), *last.ended} - {last.directory_id}:
         if service.successor_of(directory_id) is None:
             place = f"{os.uname().nodename}:{os.path.realpath(root)}" if last.directory_id == own else "another one"
-            repository.write(repository.notice_for(directory_id), os.fsencode(place))
+            service.repository.write(service.repository.notice_for(directory_id), os.fsencode(place))
 
 
-def settle(repository: Repository, service: Service, directory_id: str) -> Iterator[InvalidArgument]:
+def settle(service: Service, directory_id: str) -> Iterator[InvalidArgument]:
     """Record what a directory's backup has shown, and yield the error if it is not the service. Raises OSError."""
     own, others = service.source(directory_id), [one for one in service.current if one.directory_id != directory_id]
     if own is not None and own in service.current and len(others) == 1 and own.follows(others[0]) \
             and is_here(others[0]) is False \
             and (beginning := service.beginning_of(own))[0] == others[0].directory_id:
-        service.record(repository, service.succession(directory_id, others, *beginning))
+        service.record(service.succession(directory_id, others, *beginning))
         return
-    service.record(repository)
-    if service.successor_of(directory_id) is not None:
-        yield replaced_error(repository, service, directory_id)
+    service.record()
+    if own is not None and service.successor_of(directory_id) is not None:
+        yield replaced_error(service, own)
     elif len(service.current) > 1:
         yield service.fork_error(service.current)
 
 
-def replaced_error(repository: Repository, service: Service, directory_id: str) -> InvalidArgument:
-    own, advice = service.source(directory_id), "move it away, so that the next start restores the service"
-    if own is not None:
+def replaced_error(service: Service, own: SourceDir) -> InvalidArgument:
+    advice = "move it away, so that the next start restores the service"
+    if service.source(own.directory_id) is not None:
         advice += ("; or, to give up what was written elsewhere since, "
-                   + command("archive", "choose", repository.public, own.id))
-    return InvalidArgument(f"another directory has replaced this one as the service {service.name!r}",
-                           path=own.path if own else None, advice=advice)
+                   + command("archive", "choose", service.repository.public, own.id))
+    return InvalidArgument(f"the service {service.name!r} has gone on in another directory, and this one is outdated "
+                           "or holds something else", path=own.path, advice=advice)
 
 
-def late_writes(catalog: Catalog, service: Service) -> Iterator[str]:
+def late_writes(service: Service) -> Iterator[str]:
     """Say which directories have stored more after they were replaced for good."""
     for source in service.sources:
         if service.has_gone_on(source) and source not in service.current:
             yield (f"branch {source} has stored more after it was replaced; "
-                   f"{_restore_command(catalog, service, source)} restores that")
+                   f"{_restore_command(service, source)} restores that")
 
 
 def writes_of_copies(catalog: Catalog, source: SourceDir) -> Iterator[str]:
@@ -98,9 +97,9 @@ def writes_of_copies(catalog: Catalog, source: SourceDir) -> Iterator[str]:
             if (copy.restored_from == source.directory_id or copy.tablet_ids & source.tablet_ids) \
                     and copy.first_used > source.last_used:
                 yield (f"only its copy {copy} has been in use since; if that is the real service, "
-                       f"{_restore_command(catalog, service, copy)} restores it")
+                       f"{_restore_command(service, copy)} restores it")
 
 
-def _restore_command(catalog: Catalog, service: Service, source: SourceDir) -> str:
-    return command("archive", "restore", catalog.repository.public, service.name, f"restored-{source.id}", "--branch",
+def _restore_command(service: Service, source: SourceDir) -> str:
+    return command("archive", "restore", service.repository.public, service.name, f"restored-{source.id}", "--branch",
                    source.id)

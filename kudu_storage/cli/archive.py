@@ -219,6 +219,8 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
              + (f", with the newer segments in {report.surviving}" if report.surviving else ""))
         for note in (note for result in report.results for note in result.notes):
             _say(f"  {note}")
+        if take_over:
+            _say("It is the service once it is opened with the archive, or backed up.")
 
 
 @archive.command()

@@ -2,8 +2,8 @@
 
 B1  An update of the row that the object came from takes the fields that have changed, and those that it expects. Any
     other write takes all fields that were read.
-B2  A field has changed if it is seen to have been assigned, or if its value is not that of its cell, whether the program
-    or a validator has made it so. A field that was sent has changed until its write is confirmed, for a retry.
+B2  A field has changed if it is seen to have been assigned, or if its value is not that of its cell, also through a
+    validator. A field that was sent has changed until that write is confirmed, so a retry takes it.
 B3  A field that was not read has only its default. Unless the program has set it, no update takes it, and no upsert
     replaces a value of the object's own row with it.
 B4  A nested object that was read keeps what another release of its class has stored in its JSON.

@@ -21,6 +21,8 @@ from tidy.sources import MODULES, syntax_of
 NOT_PRINTED_BY = {
     "kudu_servers.local.layout:_check_same_cluster": ("quickstart", "test mini_cluster"),
     "kudu_servers.local.layout:plan_servers": ("quickstart", "test mini_cluster"),
+    # A repair passes over a backup whose key is missing.
+    "kudu_storage.archive.access:key_of": ("repair", "wal repair"),
     # A server sends this advice to the clients that it refuses.
     "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run", "node recover"),
     # A node's catalog is rebuilt from all of its tablets, and only without encryption.

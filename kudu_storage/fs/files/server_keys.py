@@ -56,12 +56,26 @@ class DirectoryKey(NamedTuple):
     server_key: ServerKey
 
 
+class _KnownKey(KeyProvider):
+    """Provides one server key again."""
+
+    def __init__(self, wrapped: WrappedKey) -> None:
+        self._wrapped = wrapped
+
+    def generate(self) -> WrappedKey:
+        return self._wrapped
+
+    def unwrap(self, wrapped: WrappedKey) -> bytes | None:
+        return _secrets[wrapped] if wrapped == self._wrapped else None
+
+
 class _Offer(NamedTuple):
     provider: KeyProvider | None
     instance_file: str | None
 
 
 _unwrapped: Final[dict[WrappedKey, DirectoryKey]] = {}
+_secrets: Final[dict[WrappedKey, bytes]] = {}
 _unlocked: Final[dict[str, DirectoryKey]] = {}      # by _resolved() of the instance file
 _offers: Final[list[_Offer]] = []
 
@@ -119,6 +133,11 @@ def unlock(instance_files: Iterable[str | os.PathLike[str]], provider: KeyProvid
 def find_key(directory: str | os.PathLike[str]) -> DirectoryKey | None:
     """Return the key of a directory's files, or None if they are not encrypted. Raises MissingKey or WrongKey."""
     return _key_in(instance_file_of(directory))
+
+
+def provider_for_open(directory: str | os.PathLike[str]) -> KeyProvider | None:
+    """Return what unlocks a directory again that this process has open, or None if it is not encrypted."""
+    return None if (key := key_for_writing(directory)) is None else _KnownKey(key.wrapped)
 
 
 def key_for_reading(directory: str | os.PathLike[str]) -> DirectoryKey | None:
@@ -248,7 +267,7 @@ def _unwrap(wrapped: WrappedKey, provider: KeyProvider | None, instance_files: S
             # A KMS responds with other bytes, and no error, if it has another cluster key of that name.
             if wrapped.version in (DEFAULT_VERSION, CLUSTER_KEY_VERSION) or decrypts(key.server_key, roots):
                 if file_key_bytes or wrapped not in _unwrapped:
-                    _unwrapped[wrapped] = key
+                    _secrets[wrapped], _unwrapped[wrapped] = secret, key
                 return key
     advice = {
         DEFAULT_VERSION: "no key, since it uses the default key provider; kudu-storage fs rotate_key changes that",

@@ -137,6 +137,7 @@ class LogArchive(ArchivePort):
         self._timeline_generation = -1
         self._shared: set[int] = set()      # the segments that the timeline had when it was chosen
         self._lost_number = 0               # of the timeline in which a clone has just been first
+        self._is_introduced = False         # to the repository, as a copy or a restore
         self._store: Store | None = None
         self._attempt_count = 0
         self._failure: tuple[int, KuduStorageError] | None = None       # of the last attempt, with its number
@@ -429,15 +430,15 @@ class LogArchive(ArchivePort):
                 self._require_generation(generation)
                 self._recorder.note_gap(missing, record)
         store.prepare(timeline.name)
-        is_introduced = False
         if timeline.name != record.timeline:
             timeline.note_origin(self._directory.path)
-            if (timeline.number > 1 or is_restored(self._directory.path)) and is_embedded(self._directory.path) \
-                    and not (record.timeline and claim.owns(record.timeline)):
-                repository().introduce(self._directory.path, self.options.target, self._opened_at, self._note_progress)
-                is_introduced = True
-        if shared is None and not is_introduced and (timeline.number > 1 or min(sizes) > 1
-                                                     or self._last_success is not None):
+        is_copy = timeline.number > 1 and not (record.timeline and claim.owns(record.timeline))
+        introduces = (is_copy or is_restored(self._directory.path)) and is_embedded(self._directory.path)
+        if introduces and not self._is_introduced:
+            repository().introduce(self._directory.path, self.options.target, self._opened_at, self._note_progress)
+            self._is_introduced = True
+        if shared is None and not (introduces and is_copy) and (
+                timeline.number > 1 or min(sizes) > 1 or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
                          "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))

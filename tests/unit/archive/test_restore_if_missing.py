@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import glob
 import os
 import shutil
 import threading
@@ -11,7 +12,7 @@ import pytest
 from support.models.backed_up_service import SCHEMA, Service, log_of, moment, run_advised
 
 from kudu_storage import AsyncTablet, Log, Tablet, archive, schema_of
-from kudu_storage.archive import opening
+from kudu_storage.archive import opening, services
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound, WrongType
 
 slow = pytest.mark.slow
@@ -61,14 +62,93 @@ def test_a_service_that_began_without_the_option_is_restored(service, has_backup
 
 
 @slow
-def test_a_service_whose_backups_have_another_name_is_found_by_its_path(service):
+def test_a_service_whose_backups_have_another_name_is_found_by_its_directory(service):
     for number in range(3):
-        service.write(number, **LASTING)
-        service.back_up(name="orders")
-        service.lose()
+        release = service.at(f"release-{number}/shop")
+        release.write(number, **LASTING if number else {})
+        assert not release.back_up(name="orders").warnings
+        release.lose()
     archive.expire("safe", keep=1)
     assert [branch.name for branch in archive.list_backups("safe")] == ["orders"]
     assert service.restored(name="orders") == [0, 1, 2]
+
+
+@slow
+def test_a_backup_with_a_second_name_takes_nothing_from_the_service(service):
+    service.write(1, **LASTING)
+    assert "regular backups with that name" in service.back_up(name="once").warnings[0]
+    archive.delete("safe", "once")
+    service.lose()
+    service.write(2, **LASTING)
+    assert service.numbers() == [1, 2]
+
+
+@slow
+def test_a_later_encrypted_table_keeps_its_name():
+    service = Service("tablet", key=bytes(range(32)))
+    for number in 1, 2:
+        for name in "ab":
+            service.write(number, table_name=name, **LASTING)
+        service.lose()
+    service.write(table_name="b", **LASTING)
+    assert service.numbers(table_name="b") == [1, 2]
+
+
+@slow
+@pytest.mark.parametrize("made_by", ["an earlier life", "a restore", "cp"])
+def test_an_outdated_directory_is_refused_also_after_its_branch_has_expired(service, made_by):
+    old = service.at("old/shop")
+    (old if made_by == "an earlier life" else service).write(1, **LASTING)
+    if made_by != "an earlier life":
+        service.restored(old.path) if made_by == "a restore" else shutil.copytree("shop", old.path)
+    for number in 2, 3, 4:
+        shutil.rmtree("shop", ignore_errors=True)
+        service.write(number, **LASTING)
+        service.back_up()
+        archive.expire("safe", keep=1)
+    with pytest.raises(InvalidArgument, match="has gone on in another directory"):
+        old.open(**LASTING)
+    old.lose()
+    old.write(5, **LASTING)
+    assert old.numbers() == [1, 2, 3, 4, 5]
+
+
+@slow
+def test_a_complete_copy_goes_on_and_is_backed_up(service):
+    service.write(1, **LASTING)
+    moved = service.at(shutil.copytree("shop", "big/shop"))
+    moved.write(2, **LASTING)
+    assert not service.problems(max_age="1h") and not moved.back_up().warnings and service.restored() == [1, 2]
+
+
+@slow
+def test_a_return_to_an_earlier_archive_is_backed_up(service):
+    os.mkdir("other")
+    for number, location in enumerate(["safe", "other", "other", "safe"]):
+        with service.open(archive=location, **LASTING) as store:
+            service.add(store, number)
+            store.flush()
+            log_of(store).flush_archive()
+            log_of(store).gc()
+    assert service.restored()[-1] == 3
+
+
+@slow
+def test_a_former_owner_that_outlasts_its_successor_is_a_fork(service, monkeypatch):
+    old = service.at("old/shop")
+    with old.open(**LASTING) as former:
+        old.add(former, 1)
+        log_of(former).flush_archive()
+        service.write(90, **LASTING)
+        service.lose()
+        old.add(former, 2)
+    monkeypatch.setattr(services, "_HANDOVER", 0)
+    with pytest.raises(InvalidArgument, match="forked") as refused:
+        service.open(**LASTING)
+    assert "forked" in service.problems()
+    run_advised(str(refused.value))
+    service.write(3, **LASTING)
+    assert service.numbers() == [1, 2, 3]
 
 
 @slow
@@ -86,8 +166,9 @@ def test_all_tables_come_back_with_their_configuration_also_if_they_are_empty():
 @slow
 def test_an_emptied_mount_point_is_restored(service):
     service.write(1, **LASTING)
-    service.lose()
-    os.makedirs("shop/lost+found")
+    for path in glob.glob("shop/*"):
+        shutil.rmtree(path) if os.path.isdir(path) else os.unlink(path)
+    os.mkdir("shop/lost+found")
     service.write(2, **LASTING)
     assert service.numbers() == [1, 2]
 
@@ -130,13 +211,13 @@ def test_a_former_owner_says_that_it_was_replaced_and_changes_nothing_of_its_suc
         with pytest.raises(InvalidArgument, match=r"replaced by .*new/shop"):
             log_of(former).flush_archive()
         assert "replaced" in log_of(former).stats()["archive"]["last_error"]
-    assert "replaced" in old.back_up().warnings[0]
+    assert "has gone on" in old.back_up().warnings[0]
     new.lose()
     new.write(3, **LASTING)
     [report] = archive.check("safe")
     assert new.numbers() == [1, 2, 3] and not report.problems
     assert service.at(run_advised(report.warnings[0])[4]).numbers() == [1, 90]
-    with pytest.raises(InvalidArgument, match="has replaced this one") as refused:
+    with pytest.raises(InvalidArgument, match="has gone on in another directory") as refused:
         old.open(**LASTING)
     run_advised(str(refused.value))
     old.write(91, **LASTING)
@@ -167,6 +248,15 @@ def test_a_directory_that_was_created_without_the_option_does_not_end_the_servic
     service.write(90)
     service.write(91, **LASTING)
     assert "forked" in service.problems()
+
+
+@slow
+def test_a_directory_with_other_files_is_no_empty_start(service):
+    service.write(1, **LASTING)
+    service.lose()
+    os.makedirs("shop/notes")
+    with pytest.raises(InvalidArgument, match="holds something else"):
+        service.open(**LASTING)
 
 
 @slow

@@ -14,6 +14,7 @@ from support.models.backed_up_service import Service, log_of, moment, run_advise
 
 from kudu_storage import archive
 from kudu_storage.archive import opening
+from kudu_storage.archive.backing_up import store_backup
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.main import root
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument
@@ -118,8 +119,32 @@ def test_a_first_backup_that_fails_names_the_command_and_stops_no_archiving(monk
         service.add(table, 2)
         table.log.flush_archive()
     assert "has no backup" in service.problems()
+    shutil.copytree("safe", "unchanged")
     run_advised(caplog.text)
     assert service.restored() == [1, 2]
+    shutil.rmtree("safe")
+    os.rename("unchanged", "safe")
+    monkeypatch.setattr(opening, "store_backup", store_backup)
+    service.write(3)        # The next opening takes it too.
+    assert service.restored() == [1, 2, 3]
+
+
+def test_an_encrypted_restore_is_backed_up_by_its_first_opening(service):
+    service = Service(service.kind, key=bytes(range(32)))
+    service.days(1)
+    service.restored("staging")
+    service.lose()
+    service.restored("shop")
+    service.at("staging").write(90)
+    service.write(2)
+    assert (service.restored(), service.restored(name="staging")) == ([1, 2], [1, 90])
+
+
+def test_a_copy_of_a_service_without_backups_is_no_fork(service):
+    service.write(1)
+    service.at(shutil.copytree("shop", "staging")).write(90)
+    service.write(2)
+    assert (service.restored(), service.restored(name="staging")) == ([1, 2], [1, 90])
 
 
 def test_a_repository_without_recorded_successions_is_converted_once(service):
