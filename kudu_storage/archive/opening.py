@@ -53,7 +53,6 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.lineage import RESTORED
-from kudu_storage.wal.log_files import heal
 from kudu_storage.wal.way_out import command
 
 _log = get_logger(__name__)
@@ -203,8 +202,8 @@ def _restore(repository: Repository, root: Path, key: bytes | None) -> None:
     with open_catalog(repository, may_be_empty=True) as catalog:
         service = _service_at(catalog, root)
     if service is not None:
-        if set(contents(root)) - {"lost+found"}:
-            heal(str(root), Disk(), create=True)        # It removes the hidden files that `rm DIR/*` leaves of a log.
+        for name in set(contents(root)) - {"lost+found"}:       # `rm DIR/*` leaves the hidden files of a log.
+            (root / name).unlink()
         report = restore(repository.address, service.name, root, surviving=False, key=key)
         for warning in report.warnings:
             _log.warning("%s: %s", root, warning)
@@ -238,10 +237,10 @@ def _take_name(repository: Repository, root: Path, *, is_required: bool) -> bool
 
 def _stands_for(service: Service, own: SourceDir) -> bool:
     """N3. A restore of an earlier time counts too, if it was made after the service's last use."""
-    if any(one.directory_id == own.directory_id for one in (*service.current, *list(service.recorded.values())[-1:])):
+    if (known := service.source(own.directory_id)) is not None:
+        return known in service.current
+    if any(last.directory_id == own.directory_id for last in list(service.recorded.values())[-1:]):
         return True
-    if service.source(own.directory_id) is not None:
-        return False
     records = [read_record(files.wal_dir) for files in logs_of(server_roots(own.path))]
     ends = {(record.timeline, record.sequence) for record in records if record}
     return all((source.directory_id == own.restored_from and source.last_used <= own.restored_at)

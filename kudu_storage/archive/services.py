@@ -92,9 +92,8 @@ class Service:
         """The sources that count (S1, S2)."""
         left = [source for source in self.sources if (ending := self._endings.get(source.directory_id)) is None
                 or (not ending.is_final and self.has_gone_on(source))]
-        outlasting = max((source.last_used for source in left), default=0) + _HANDOVER
-        return [source for source in self.sources if source in left
-                or (self.has_gone_on(source) and source.last_archived > outlasting)] or self.sources
+        return [source for source in self.sources if source in left or (self.has_gone_on(source) and all(
+            source.last_archived > other.last_used + _HANDOVER for other in left))] or self.sources
 
     def has_gone_on(self, source: SourceDir) -> bool:
         """Return whether a source has stored more after it was first ended."""
