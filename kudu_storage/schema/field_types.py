@@ -64,6 +64,10 @@ class FieldType(NamedTuple):
         return self.form in ("list", "tuple", "dict", "object") or any(part.is_json for part in self.parts)
 
     @property
+    def is_typed_dict(self) -> bool:
+        return self.form == "dict" and hasattr(self.cls, "__total__")
+
+    @property
     def is_naive(self) -> bool:
         """Whether it is declared to have no time zone, by NaiveDatetime or by annotated_types.Timezone(None)."""
         return any(getattr(one, "__name__", "") == "NaiveDatetime" or getattr(one, "tz", ...) is None
@@ -253,7 +257,7 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
     if cls is tuple or cls in _LISTS:
         return FieldType("list", _LISTS.get(cls, tuple), parts or (ANY,))
     if issubclass(cls, abc.Mapping):
-        return FieldType("dict", cls if cls in (Counter, OrderedDict) else dict,
+        return FieldType("dict", cls if cls in (Counter, OrderedDict) or hasattr(cls, "__total__") else dict,
                          parts if len(parts) == 2 else (ANY, ANY))
     if hasattr(cls, "get_secret_value") and not issubclass(cls, str):
         return FieldType("secret", cls, parts or (_secret_type(cls),))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -26,34 +27,39 @@ from kudu_storage.schema.field_types import (
     validation_paths,
 )
 from kudu_storage.schema.field_values import column_of, to_json
-from kudu_storage.schema.object_reading import MISFITS, members_for, nested_name
-from kudu_storage.schema.origins import json_of, remember_json
+from kudu_storage.schema.object_reading import MISFITS, from_json, members_for, nested_name
+from kudu_storage.schema.origins import CLASSES_WITH_JSON, json_of, remember_json
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
 
 
-def has_other_fields(kind: FieldType, stored: Any) -> bool:
+def _has_other_fields(kind: FieldType, stored: Any) -> bool:
     """Whether an object within the JSON has a key that is not the name of one of its fields."""
     kind = _kind_for(kind, stored)
     if kind.form == "object" and isinstance(stored, dict):
         types = {field.name: field.type for field in fields_of(kind.cls)}
-        return any(name not in types or has_other_fields(types[name], value) for name, value in stored.items())
+        return any(name not in types or _has_other_fields(types[name], value) for name, value in stored.items())
     if kind.form == "dict" and isinstance(stored, dict):
-        return kind.parts[1].is_json and any(has_other_fields(kind.parts[1], value) for value in stored.values())
+        return kind.parts[1].is_json and any(_has_other_fields(kind.parts[1], value) for value in stored.values())
     return kind.form in ("list", "tuple") and isinstance(stored, list) and any(
-        has_other_fields(part, item) for part, item in zip(_item_types(kind, stored), stored, strict=False))
+        _has_other_fields(part, item) for part, item in zip(_item_types(kind, stored), stored, strict=False))
 
 
 def remember_other_fields(kind: FieldType, value: Any, text: str | None) -> None:
     """Give the objects within a field's value the JSON that they were read from, if it has more than their fields."""
-    if text is not None and has_other_fields(kind, stored := json.loads(text)):
+    if text is not None and _has_other_fields(kind, stored := json.loads(text)):
         for nested, data in _objects_with_json(value, stored):
             remember_json(nested, data)
 
 
-def with_other_fields(value: Any, data: Any) -> Any:
-    """Add to a value's JSON what its objects remember, with renamed fields under their stored names, and return it."""
+def with_other_fields(kind: FieldType, value: Any, text: Any) -> Any:
+    """Return a value's JSON text with what its objects remember, and with renamed fields under their stored names."""
+    if text is None or text is value:       # A named tuple may have a column's own value, which need not be JSON.
+        return text
+    if CLASSES_WITH_JSON.isdisjoint(one.cls for one in types_within([kind])):
+        return text
+    data = json.loads(text)
     for nested, own in list(_objects_with_json(value, data)):
         if (stored := json_of(nested)) is None:
             continue
@@ -65,23 +71,19 @@ def with_other_fields(value: Any, data: Any) -> Any:
                 merged.update(dict.fromkeys(names, own[field.name]))
         own.clear()
         own.update(merged)
-    return data
+    return json_text(data)
 
 
 def is_as_stored(kind: FieldType, data: Any, stored: Any) -> bool:
-    """Whether the JSON of a value has only what the stored JSON has, and constant defaults for what that lacks."""
+    """Whether the JSON of a value has only what the stored JSON has, and defaults for what that lacks."""
     if _kind_for(kind, stored) != (kind := _kind_for(kind, data)):
         return False
     if kind.form == "object" and isinstance(data, dict) and isinstance(stored, dict):
-        fields = fields_of(kind.cls)
-        names = {name for field in fields for name in (field.name, *field.former_names)}
-        if _config(kind.cls).get("extra") == "allow" and any(
-                data.get(name, ...) != stored.get(name, ...) for name in (data.keys() | stored.keys()) - names):
-            return False
         return all(is_as_stored(field.type, data.get(field.name), stored[name]) if (name := nested_name(field, stored))
-                   else data.get(field.name) == to_json(field.type, field.default) for field in fields)
+                   else field.factory is not None or data.get(field.name) == to_json(field.type, field.default)
+                   for field in fields_of(kind.cls))
     if kind.form == "dict" and isinstance(data, dict) and isinstance(stored, dict):
-        return list(data) == list(stored) and all(is_as_stored(kind.parts[1], data[key], stored[key]) for key in data)
+        return data.keys() == stored.keys() and all(is_as_stored(kind.parts[1], data[key], stored[key]) for key in data)
     if kind.form in ("list", "tuple") and isinstance(data, list) and isinstance(stored, list):
         return len(data) == len(stored) and all(map(is_as_stored, _item_types(kind, data), data, stored))
     return bool(data == stored) if kind.cls is float else json_text(data) == json_text(stored)
@@ -180,23 +182,43 @@ def _objects_with_json(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, A
     elif isinstance(value, Mapping) and isinstance(data, dict):
         yield from _objects_with_json(list(value.values()), list(data.values()))
     elif isinstance(value, list | tuple | set | frozenset) and isinstance(data, list):
+        # A set has no order, and a validator may sort or filter a list. So an object takes the first JSON that fits.
+        unused = dict(enumerate(map(_StoredItem, data)))
         for place, item in enumerate(value):
-            found = data[place:place + 1]
-            if has_fields(type(item)):      # A set has no order, and a validator may sort or filter a list.
-                try:
-                    own = to_json(FieldType("object", type(item)), item)
-                except MISFITS:
-                    continue
-                if not (found and _agrees(own, found[0])):
-                    found = [one for one in data if _agrees(own, one)]
-            if len(found) == 1:
-                yield from _objects_with_json(item, found[0])
+            if has_fields(type(item)):
+                place = _place_of(item, unused)
+            if place in unused:
+                yield from _objects_with_json(item, unused.pop(place).data)
 
 
-def _agrees(data: Any, stored: Any) -> bool:
-    """Whether they are equal but for keys that only one of them has."""
-    if isinstance(data, dict) and isinstance(stored, dict):
-        return all(_agrees(value, stored[key]) for key, value in data.items() if key in stored)
-    if isinstance(data, list) and isinstance(stored, list):
-        return len(data) == len(stored) and all(map(_agrees, data, stored))
-    return bool(data == stored)
+def _place_of(item: Any, candidates: Mapping[int, _StoredItem]) -> int:
+    """Return the place of the first candidate from which a read makes this object, or -1."""
+    try:
+        own = to_json(kind := FieldType("object", type(item)), item)
+    except MISFITS:
+        return -1
+    return next((place for place, candidate in candidates.items() if candidate.is_read_as(kind, own)), -1)
+
+
+class _StoredItem:
+    """The JSON of one item of a collection."""
+
+    def __init__(self, data: Any) -> None:
+        self.data = data
+        self._made: dict[type, Any] = {}        # by class, the JSON of what that makes of the data
+
+    def is_read_as(self, kind: FieldType, own: Any) -> bool:
+        """Whether an object with this JSON stems from the item. Validators run only if the values differ."""
+        with suppress(*MISFITS):
+            if is_as_stored(kind, own, self.data):
+                return True
+        if kind.cls not in self._made:
+            self._made[kind.cls] = None
+            with suppress(Exception):       # A validator may raise anything.
+                self._made[kind.cls] = made = to_json(kind, from_json(kind, self.data))
+                for field in fields_of(kind.cls):
+                    if field.factory is not None and nested_name(field, self.data) is None:
+                        del made[field.name]        # Its factory may return another value each time.
+        with suppress(*MISFITS):
+            return is_as_stored(kind, own, self._made[kind.cls])
+        return False

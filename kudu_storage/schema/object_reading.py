@@ -60,7 +60,9 @@ class RowLayout:
                                       advice=f"a class whose required fields are among {', '.join(names)}")
             else:
                 self.unread.append(field.name)
-        self.json_fields = [field for field in self.fields.values() if field.type.is_json]
+        # Other releases may have more or fewer fields within these, so their cells need not be what they are read as.
+        self.nested = {name: field for name, field in self.fields.items() if name in self.positions
+                       and any(kind.form == "object" or kind.is_typed_dict for kind in types_within([field.type]))}
         extra = set()
         if getattr(cls, "model_config", {}).get("extra") == "allow":
             extra = set(names) - {names[position] for position in self.positions.values()}

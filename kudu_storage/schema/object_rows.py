@@ -2,15 +2,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence, Set
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model, is_validated, types_within
 from kudu_storage.schema.field_values import column_of, serialized, stored_value
-from kudu_storage.schema.nested_fields import remember_other_fields
-from kudu_storage.schema.object_reading import MISFITS, layout_of
-from kudu_storage.schema.origins import Source, remember
+from kudu_storage.schema.nested_fields import remember_other_fields, with_other_fields
+from kudu_storage.schema.object_reading import MISFITS, RowLayout, layout_of
+from kudu_storage.schema.origins import CLASSES_WITH_JSON, Source, remember
 from kudu_storage.schema.round_trips import (
     Written,
     check_cells,
@@ -30,14 +32,20 @@ def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[An
     """Return an object for each row, which it remembers if it has a source. Raises as `RowLayout.objects()` does."""
     layout = layout_of(cls, names)
     objects = layout.objects(rows, () if source is None else source.key)
-    if source is None:
-        return objects
-    remember(objects, rows, layout, source)
-    for field in layout.json_fields:
-        if field.name in layout.positions and any(kind.form == "object" for kind in types_within([field.type])):
-            for made, row in zip(objects, rows, strict=True):
-                remember_other_fields(field.type, getattr(made, field.name, None), row[layout.positions[field.name]])
+    if source is not None:
+        remember(objects, rows, layout, source, partial(_nested_json, layout))
+    for name, field in layout.nested.items():
+        for made, row in zip(objects, rows, strict=True):
+            remember_other_fields(field.type, getattr(made, name, None), row[layout.positions[name]])
     return objects
+
+
+def _nested_json(layout: RowLayout, record: Any) -> dict[str, Any]:
+    texts = dict.fromkeys(layout.nested)
+    for name, field in layout.nested.items():
+        with suppress(InvalidArgument):     # Only a write refuses such a value.
+            texts[name] = stored_value(field, getattr(record, name, None), record)
+    return texts
 
 
 def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]:
@@ -72,7 +80,19 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
         except MISFITS:
             raise error from error.__cause__
     warn_of_local_times(written)
+    if CLASSES_WITH_JSON:
+        _add_other_fields(record, schema, values, written)
     return values
+
+
+def _add_other_fields(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:
+    """Add what other releases have stored in nested objects, unless the class would then read other values."""
+    for place, (field, column, text) in enumerate(written):
+        if field.type.is_json and (merged := with_other_fields(field.type, getattr(record, field.name), text)) != text:
+            check_cells({column.name: merged}, schema)
+            with suppress(InvalidArgument):
+                check_round_trip(record, [*written[:place], (field, column, merged), *written[place + 1:]])
+                values[column.name] = merged
 
 
 def _check(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import weakref
 from collections import deque
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from itertools import compress, repeat
 from operator import attrgetter, is_
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -63,13 +63,17 @@ class Origin:
 
     def __init__(self, reading: tuple[RowLayout, Source], row: tuple[Any, ...]) -> None:
         self.layout, self.source = reading
-        self.row = row          # Its cells are followed by what the layout's watched fields held.
+        self.row = row          # its cells, what the layout's watched fields held, and the JSON of its nested ones
         self.receipts: dict[str, Receipt] = {}      # the last one of each field that was assigned or sent since
 
     def held(self, name: str) -> Any:
         """Return the value that a watched field got. Of JSON it is the id, since the value may refer to the object."""
         watched = self.layout.watched
         return self.row[len(self.layout.names) + watched.index(name)] if name in watched else None
+
+    def json_as_read(self, name: str) -> Any:
+        """Return the JSON text of what the class made of a nested field's cell."""
+        return self.row[-1][name]
 
 
 class _Holder:
@@ -126,20 +130,24 @@ _FIELDS_SET: Final = "__pydantic_fields_set__"
 _REFERENCES: Final[set[_Reference]] = set()     # Each removes itself when its object ends.
 # By table and class, the fields that a scan of some columns has left at their defaults.
 UNREAD_FIELDS: Final[dict[tuple[Hashable, type], set[str]]] = {}
+CLASSES_WITH_JSON: Final[set[type]] = set()     # Only objects of these classes can have been given their stored JSON.
 
 
-def remember(objects: list[Any], rows: Iterable[tuple[Any, ...]], layout: RowLayout, source: Source) -> None:
-    """Give each object its row. This runs no Python code for each of them."""
+def remember(objects: list[Any], rows: Iterable[tuple[Any, ...]], layout: RowLayout, source: Source,
+             nested_json: Callable[[Any], dict[str, Any]]) -> None:
+    """Give each object its row. Only nested fields run Python code for each of them, which is `nested_json`."""
     cls, is_model = layout.cls, hasattr(layout.cls, _FIELDS_SET)
     if layout.unread and not is_model:
         UNREAD_FIELDS.setdefault((source.table, cls), set()).update(layout.unread)
     if not (holders := _new_holders(cls, objects)):
         return
     if layout.watched:
-        json_names = {field.name for field in layout.json_fields}
+        json_names = {field.name for field in layout.fields.values() if field.type.is_json}
         held = (map(id, _values(objects, name)) if name in json_names else _values(objects, name)
                 for name in layout.watched)
         rows = map(tuple.__add__, rows, zip(*held, strict=True))
+    if layout.nested:
+        rows = map(tuple.__add__, rows, zip(map(nested_json, objects)))
     _run(map(setattr, holders, repeat("reading"), repeat((layout, source))))
     _run(map(setattr, holders, repeat("row"), rows))
     # A dataclass finds a constant default in its class too. So an instance has it again only if it is assigned.
@@ -152,6 +160,7 @@ def remember_json(nested: Any, stored: dict[str, Any]) -> None:
     """Give a nested object the JSON that it was read from."""
     for holder in _new_holders(type(nested), [nested]):
         holder.reading, holder.row = None, stored
+        CLASSES_WITH_JSON.add(type(nested))
 
 
 def _new_holders(cls: type, objects: list[Any]) -> list[Any]:

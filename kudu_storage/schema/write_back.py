@@ -4,9 +4,9 @@ B1  An update of the row that the object came from takes the fields that have ch
     other write takes all fields that were read.
 B2  A field has changed if it is seen to have been assigned, or if its value is not that of its cell, whether the program
     or a validator has made it so. A field that was sent has changed until that write is confirmed, so a retry takes it.
+    A field with nested classes is compared with what was made of its cell, since releases differ in their fields.
 B3  A field that was not read has only its default. Unless the program has set it, no update takes it, and no upsert
     replaces a value of the object's own row with it.
-B4  A nested object that was read keeps what another release of its class has stored in its JSON.
 """
 from __future__ import annotations
 
@@ -17,11 +17,10 @@ from typing import TYPE_CHECKING, Any
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model
 from kudu_storage.schema.field_values import column_of, stored_value
-from kudu_storage.schema.nested_fields import has_other_fields, is_as_stored, with_former_names, with_other_fields
+from kudu_storage.schema.nested_fields import is_as_stored, with_former_names
 from kudu_storage.schema.object_reading import MISFITS, reader_of
 from kudu_storage.schema.object_rows import given_fields, row_of
 from kudu_storage.schema.origins import UNREAD_FIELDS, Changes, Origin, Receipt
@@ -63,9 +62,6 @@ def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, table: 
                     del changes[column]
         elif is_update:
             changes.unchanged = {column: _last_known(origin, name)[1] for name, column in columns.items()}
-    for field in layout.json_fields:
-        if changes.get(column := column_of(field, schema)) is not None:
-            changes[column] = _with_other_fields(record, origin, field, changes[column])
     with_former_names(layout.cls, schema, changes)
     return changes
 
@@ -78,7 +74,11 @@ def _has_changed(record: Any, origin: Origin, field: Field, value: Any) -> bool:
     held, cell = _last_known(origin, field.name)
     if not origin.layout.notes_assignments and not _holds(field, record, held):
         return True
-    return not _is_cell(field, value, cell)
+    if field.name not in origin.layout.nested:
+        return not _is_cell(field, value, cell)
+    if receipt is not None:
+        return bool(value != cell)
+    return bool(stored_value(field, getattr(record, field.name), record) != origin.json_as_read(field.name))
 
 
 def _last_known(origin: Origin, name: str) -> tuple[Any, Any]:
@@ -148,22 +148,3 @@ def warn_of_unread_fields(record: Any, verb: str, table: Hashable) -> None:
                  and (field.factory is not None or (getattr(record, field.name) == field.default) is True)]:
         warn_caller(f"this write stores {', '.join(names)}, which a scan of some columns has left at the default in "
                     f"other {cls.__name__} objects; if this one stems from them, write a dict of its changes instead")
-
-
-# -- nested objects (B4) -----------------------------------------------------------------------------------------------
-def _with_other_fields(record: Any, origin: Origin, field: Field, text: str) -> str:
-    """Return the text as it is if the class would otherwise read other values than the object has."""
-    layout, row = origin.layout, origin.row
-    position = layout.positions.get(field.name)
-    if position is None or row[position] is None or not has_other_fields(field.type, json.loads(row[position])):
-        return text
-    merged = json_text(with_other_fields(getattr(record, field.name), json.loads(text)))
-    try:
-        if layout.is_validated:
-            owner = layout.objects([(*row[:position], merged, *row[position + 1:])])[0]
-            found = stored_value(field, getattr(owner, field.name), owner)
-        else:       # A plain dataclass is not constructed again, because its __post_init__() may have effects.
-            found = stored_value(field, layout.readers[field.name](merged))
-    except Exception:       # A validator may raise anything.
-        return text
-    return merged if found == text else text

@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import copy
 import dataclasses
+import datetime
 import gc
 import json
 import pickle
@@ -16,6 +17,7 @@ from uuid import UUID, uuid4
 
 import pydantic
 import pytest
+from typing_extensions import TypedDict
 
 from kudu_storage import AsyncTablet, FormerName, Tablet, schema_of
 from kudu_storage.errors import ConditionFailed, InvalidArgument
@@ -308,3 +310,83 @@ def test_another_member_of_a_union_keeps_nothing_of_the_former_one(create):
     orders.insert({"id": 1, "payment": {"kind": "card", "number": "1", "holder": "Ada"}})
     orders.update(orders.get_object(order, 1).model_copy(update={"payment": cash()}))
     assert orders.get(1)["payment"] == '{"kind":"cash"}'
+
+
+class Item(pydantic.BaseModel):
+    sku: Annotated[str, pydantic.AfterValidator(lambda sku: sku.upper())] = pydantic.Field(
+        validation_alias=pydantic.AliasChoices("code", "sku"))
+
+
+class StampedItem(Item):
+    token: UUID = pydantic.Field(default_factory=uuid4)
+    delay: datetime.timedelta = datetime.timedelta(1)
+
+
+class ItemDict(TypedDict):
+    code: str
+
+
+@dataclasses.dataclass(slots=True)
+class SlottedItem:
+    code: str
+
+
+def cart_of(item):
+    by_text = pydantic.AfterValidator(lambda items: sorted(items, key=repr))
+    return pydantic.create_model("Cart", id=int, items=Annotated[list[item], by_text], note=(str, ""))
+
+
+@pytest.mark.parametrize("item", [Item, StampedItem, ItemDict, SlottedItem])
+def test_nested_values_are_unchanged_whatever_their_class_makes_of_them(item, create):
+    carts = create(cart := cart_of(item))
+    carts.insert({"id": 1, "items": [{"code": code, "gift": code} for code in "ba"]})
+    found = carts.get_object(cart, 1)
+    carts.update({"id": 1, "items": []})
+    found.note = "new"
+    carts.update(found)
+    assert carts.get(1) == (1, "[]", "new")
+    found.items.pop()
+    carts.update(found)
+    assert len(json.loads(carts.get(1)["items"])) == 1
+    carts.update({"id": 1, "items": []})
+    carts.update(found.model_copy(update={"note": "newer"}))
+    assert carts.get(1) == (1, "[]", "newer")
+
+
+@pytest.mark.parametrize("item", [Item, StampedItem])
+@pytest.mark.parametrize("codes", ["BA", "ba", "bA", "aA"])
+def test_items_keep_their_own_fields_if_validators_change_and_sort_them(item, codes, create):
+    carts = create(cart := cart_of(item))
+    carts.insert({"id": 1, "items": [{"code": code, "sku": "stale", "gift": code} for code in codes]})
+    carts.upsert(carts.get_object(cart, 1))
+    assert {(one["code"], one["gift"]) for one in json.loads(carts.get(1)["items"])} == {
+        (code.upper(), code) for code in codes}
+
+
+@pytest.mark.parametrize("slots", [False, True])
+def test_a_nested_object_keeps_its_fields_in_any_column_of_any_object(slots, create):
+    cart = dataclasses.make_dataclass("Cart", [("id", int), ("items", list[Item]), ("saved", list[Item])], slots=slots)
+    carts, items = create(cart), [{"sku": "A", "gift": True}]
+    carts.insert({"id": 1, "items": items, "saved": []})
+    found = carts.get_object(cart, 1)
+    found.saved.append(found.items.pop())
+    carts.update(found)
+    carts.insert_many([dataclasses.replace(found, id=2), cart(3, [], carts.get(1).as_object(cart).saved)])
+    assert [json.loads(row["saved"]) for row in carts.to_rows()] == [items] * 3
+
+
+def test_a_stored_key_is_left_out_if_it_would_hide_a_change(create):
+    class Migrated(pydantic.BaseModel):
+        sku: str
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def migrate(cls, data):
+            return {"sku": data["code"]} if "code" in data else data
+
+    carts = create(cart := cart_of(Migrated))
+    carts.insert({"id": 1, "items": [{"code": "a"}]})
+    found = carts.get_object(cart, 1)
+    found.items[0].sku = "b"
+    carts.update(found)
+    assert carts.get(1)["items"] == '[{"sku":"b"}]'
