@@ -168,8 +168,6 @@ class Client(BaseClient):
         if self.is_shut_down:
             return
         failures: list[ClusterError] = []
-        for session in () if after_exception else self._sessions:
-            session.keep_newer_rows()       # first, because the rows of one would be newer ones to the next
         for session in self._sessions:
             try:
                 if after_exception:

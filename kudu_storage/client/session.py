@@ -19,8 +19,6 @@
      handler may have suspended.
  G8  An atomic session sends a flush as one request, or not at all. Closing the client does not flush it, because its
      batch may be unfinished.
- G9  If the session's last call has failed, closing writes no operation that would undo a later change of its row
-     (table/newer_rows.py). flush() writes all operations.
 Threads may share a session.
 """
 from __future__ import annotations
@@ -41,7 +39,6 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
-from kudu_storage.common import hybrid_time
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduStorageError
 from kudu_storage.process.forks import process_lock
@@ -50,7 +47,6 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of
-from kudu_storage.table.newer_rows import Unsent, outdated
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
@@ -152,8 +148,6 @@ class Session:
         self._errors: list[KuduError] = []
         self._overflowed = False
         self._had_errors = False                        # in the background, since the last flush()
-        self._used_at = 0                               # the hybrid time of its last operation or response
-        self._has_failed = False                        # whether apply() has rejected an operation since
         self._pid = os.getpid()                         # last: other threads read it without a lock
 
     def _own(self) -> None:
@@ -226,13 +220,8 @@ class Session:
         try:
             self._apply(op)
         except BaseException:
-            self._gathering.is_incomplete = self._has_failed = True
+            self._gathering.is_incomplete = True
             raise
-        self._note_use()
-
-    def _note_use(self) -> None:
-        self._used_at = max(hybrid_time.now(), self._client._cluster.latest_timestamp + 1)
-        self._has_failed = False
 
     def _apply(self, op: WriteOperation) -> None:
         if op.is_applied:
@@ -294,32 +283,7 @@ class Session:
 
     def close(self) -> None:
         """Flush for the last time, as the end of a `with` block does. A session holds nothing else."""
-        self.keep_newer_rows()
         self.flush()
-
-    def keep_newer_rows(self) -> None:
-        """Drop the operations that closing must not write (G9). For internal use."""
-        self._own()
-        with uninterrupted, self._lock:
-            if not self._has_failed or self._mode != "manual" or self._is_atomic or self._sent:
-                return
-            gathering, by_table = self._gathering, self._gathering.operations()
-        kept = [op for operations in by_table for op in self._without_newer_rows(operations)]
-        with uninterrupted, self._lock:
-            if self._gathering is gathering and len(kept) < len(gathering) == sum(map(len, by_table)):
-                self._gathering = Gathering()
-                for op in kept:
-                    self._gathering.add(op)
-
-    def _without_newer_rows(self, operations: list[WriteOperation]) -> list[WriteOperation]:
-        table = operations[-1].table
-        keys = [tuple(op.row.values[:table.info.client_schema.key_column_count]) for op in operations]
-        unsent = {op: Unsent(op.op, key, [one.name for one, value in zip(op.row.schema, op.row.values, strict=True)
-                                          if value is not UNSET and not one.is_key])
-                  for op, key in zip(operations, keys, strict=True) if op.condition is None and UNSET not in key}
-        dropped = outdated(unsent, self._used_at,
-                           lambda wanted, at: table.get_many(wanted, at=at, timeout=self._timeout_s))
-        return [op for op in operations if op not in dropped]
 
     def __enter__(self) -> Self:
         return self
@@ -449,7 +413,6 @@ class Session:
                 self._note_errors(batch, [KuduError(op, statuses.CANCELLED, _CUT_SHORT) for op in batch.operations])
                 self._had_errors = True
             self._sent.discard(sending)
-            self._note_use()
         sending.end()
 
     async def _write_after(self, sending: _Sending) -> bool:

@@ -15,6 +15,8 @@ from kudu_storage.table.result import Row
 
 _log = get_logger(__name__)
 Key = tuple[Any, ...]
+# By key, the values that operations set, or None for a delete.
+Earlier = Mapping[Key, Sequence[Mapping[str, Any] | None]]
 _Place = TypeVar("_Place")
 
 
@@ -26,10 +28,11 @@ class Unsent(NamedTuple):
     names: Collection[str]
 
 
-def outdated(operations: Mapping[_Place, Unsent], since: int,
+def outdated(operations: Mapping[_Place, Unsent], since: int, earlier: Earlier,
              look_up: Callable[[list[Key], int | None], Sequence[Row | None]]) -> set[_Place]:
     """Return the places of the operations that would undo a change after the hybrid time `since`, and log them.
 
+    A row that is as one of the `earlier` operations leaves it has no such change, even if that was written later.
     `look_up` returns the rows of keys at a hybrid time, or the latest ones.
     """
     if not (keys := list({operation.key for operation in operations.values()})):
@@ -39,12 +42,20 @@ def outdated(operations: Mapping[_Place, Unsent], since: int,
     except KuduStorageError as error:
         _log.info("a session cannot tell whether its operations replace newer rows: %s", error)
         return set()
-    found = {place for place, operation in operations.items() if _undoes(operation, *versions[operation.key])}
+    found = {place for place, operation in operations.items() if _undoes(operation, *versions[operation.key])
+             and not any(_has(versions[operation.key][1], values) for values in earlier.get(operation.key, ()))}
     if keys := list({operations[place].key for place in found}):
         _log.warning("closing dropped a failed session's operations on %d rows, such as %.200r, because they would "
-                     "undo changes after the session's last operation; try: flush() or discard() before closing",
+                     "undo changes after the session's failure; try: flush() or discard() before closing",
                      len(keys), min(keys))
     return found
+
+
+def _has(row: Row | None, values: Mapping[str, Any] | None) -> bool:
+    if row is None or values is None:
+        return row is None and values is None
+    cells = row.as_dict()
+    return all(repr(cells.get(name)) == repr(value) for name, value in values.items())
 
 
 def _undoes(operation: Unsent, then: Row | None, now: Row | None) -> bool:

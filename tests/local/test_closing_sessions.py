@@ -44,7 +44,19 @@ def opened(request, tmp_path):
     yield open_table
 
 
+on_tablets = pytest.mark.parametrize("opened", ["tablet", "guest"], indirect=True)
+
+
 def fail(table, session):
+    """Let a flush time out behind a transaction."""
+    session.set_timeout_ms(20)
+    with ThreadPoolExecutor(1) as other, table.transaction() as transaction:
+        transaction.get(1)
+        assert isinstance(other.submit(session.flush).exception(), WaitTimeout)
+    session.set_timeout_ms(WAIT_S * 1000)
+
+
+def reject(table, session):
     with pytest.raises(KuduStorageError):
         session.apply(table.new_upsert({"id": 9, "a": "x" * (65 << 20)}))
 
@@ -70,6 +82,7 @@ def rows_of(table):
     return sorted(map(tuple, table.to_rows()))
 
 
+@on_tablets
 def test_closing_a_failed_session_keeps_newer_rows(opened, caplog):
     with opened() as table:
         overtaken_session(table, fail).close()
@@ -77,6 +90,7 @@ def test_closing_a_failed_session_keeps_newer_rows(opened, caplog):
     assert "operations on 4 rows" in caplog.text
 
 
+@on_tablets
 def test_closing_a_failed_session_writes_its_other_operations_on_a_changed_row(opened):
     with opened() as table:
         table.insert((1, "first", "first"))
@@ -97,6 +111,7 @@ def test_closing_a_healthy_session_during_an_exception_writes_all_operations(ope
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
+@on_tablets
 def test_closing_the_owner_keeps_newer_rows_only_from_a_failed_session(opened, has_failed):
     with opened() as table:
         _session = overtaken_session(table, fail) if has_failed else overtaken_session(table)
@@ -104,6 +119,7 @@ def test_closing_the_owner_keeps_newer_rows_only_from_a_failed_session(opened, h
         assert rows_of(table) == (KEPT if has_failed else REPLACED)
 
 
+@on_tablets
 def test_a_flush_of_a_failed_session_writes_all_operations(opened):
     with opened() as table:
         overtaken_session(table, fail).flush()
@@ -116,6 +132,32 @@ def test_closing_a_session_that_has_not_failed_writes_all_operations(opened):
         assert rows_of(table) == REPLACED
 
 
+def test_a_rejected_operation_is_no_failure(opened):
+    with opened() as table:
+        overtaken_session(table, reject).close()
+        assert rows_of(table) == REPLACED
+
+
+@on_tablets
+@pytest.mark.parametrize("is_written_first", [False, True])
+def test_operations_that_another_session_took_before_the_failure_are_not_newer(opened, is_written_first):
+    with opened() as table:
+        table.insert((2, "first", None))
+        first, second = table.new_session(), table.new_session()
+        first.apply(table.new_delete({"id": 2}))
+        for key in 1, 3:
+            first.apply(table.new_insert((key, "first", None)))
+        for key in 1, 2, 3:
+            second.apply(table.new_upsert((key, "second", "second")))
+        if is_written_first:
+            first.flush()
+        fail(table, second)
+        first.close()
+        table.update({"id": 3, "a": "new"})
+        second.close()
+        assert rows_of(table) == [(1, "second", "second"), (2, "second", "second"), (3, "new", None)]
+
+
 def test_an_earlier_write_and_another_sessions_closing_are_not_newer(opened, caplog):
     with opened() as table:
         first, second = table.new_session(), table.new_session()
@@ -126,7 +168,7 @@ def test_an_earlier_write_and_another_sessions_closing_are_not_newer(opened, cap
         assert rows_of(table) == [(1, "later", "later")] and "dropped" not in caplog.text
 
 
-@pytest.mark.parametrize("opened", ["tablet", "guest"], indirect=True)
+@on_tablets
 @pytest.mark.parametrize("mode", ["manual", "sync"])
 def test_a_write_that_has_timed_out_replaces_no_later_one_at_closing(opened, mode):
     with opened() as table, ThreadPoolExecutor(1) as other:

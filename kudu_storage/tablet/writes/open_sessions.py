@@ -15,6 +15,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
 
 if TYPE_CHECKING:
+    from kudu_storage._native.rows.request import RowBatch
     from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
 
 _log = get_logger(__name__)
@@ -34,6 +35,8 @@ class OpenSession(Protocol):
     def has_news(self) -> bool: ...
 
     def flush(self) -> None: ...
+
+    def pending_batches(self) -> list[RowBatch]: ...
 
     def keep_newer_rows(self) -> None: ...
 

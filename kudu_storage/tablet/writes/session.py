@@ -14,8 +14,8 @@ N4  The lock is never held during a wait. Meanwhile another thread, or a signal 
     complete the next batches, so the front of the queue is read again after each wait.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
     batch is then unsent again, as one that waits for a transaction is in the owner.
-N6  If the session's last call has failed, closing writes no operation that would undo a later change of its row
-    (table/newer_rows.py). flush() writes all operations.
+N6  If the session has failed to write and has taken no operation since, closing writes none that would undo a later
+    change of its row (table/newer_rows.py). What other sessions held by then is not later. flush() writes all.
 
 Threads may share a session.
 """
@@ -57,7 +57,14 @@ from kudu_storage.table.operations import FlushMode, Record, WriteOperation, sch
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
 from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
-from kudu_storage.tablet.writes.open_sessions import log_dropped, log_rejected, log_unwritten, note_closed, note_open
+from kudu_storage.tablet.writes.open_sessions import (
+    log_dropped,
+    log_rejected,
+    log_unwritten,
+    note_closed,
+    note_open,
+    open_sessions,
+)
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 
 if TYPE_CHECKING:
@@ -100,16 +107,16 @@ class Session(NewOperations[WriteOperation]):
 
     Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
     exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
-    are discarded, and a warning gives their number. If the session's last call has failed, closing drops the operations
-    that would undo a later change of their rows, with a warning.
+    are discarded, and a warning gives their number. If the session's last flush has failed, closing drops the
+    operations that would undo a later change of their rows, with a warning.
     """
 
     def __init__(self, leader: AnyLeader, reads: TabletReads, *, flush_mode: str = "manual",
                  timeout: float | None = None, buffer_size: int | str = 64 * MIB, error_limit: int = 1000,
                  flush_interval: float = 1.0, _table: Hashable = None) -> None:
         self._leader, self._reads, self._table = leader, weakref.ref(reads), _table
-        self._used_at = 0                               # the hybrid time of its last operation or completed batch
-        self._has_failed = False                        # whether it has since rejected one, or failed to write
+        self._used_at = 0                               # the hybrid time of its failure, or of its last completed batch
+        self._earlier: list[RowBatch] | None = None     # what other sessions held at its failure; None without one (N6)
         self._lock = StepLock("a session method")
         self._timeout = timeout
         self._buffer_bytes = parse_bytes(buffer_size)
@@ -175,7 +182,6 @@ class Session(NewOperations[WriteOperation]):
             RowErrors: In sync mode, the row was rejected.
         """
         self._require_open()
-        self._has_failed = True         # until the operation is taken
         gathered = self._gathered
         if self._mode == "manual" and self._held_bytes + gathered.size_bytes >= self._buffer_bytes:
             raise SessionFull(f"the session's buffer would hold {self._held_bytes + gathered.size_bytes} bytes of "
@@ -188,8 +194,7 @@ class Session(NewOperations[WriteOperation]):
         elif not operation._is_needless:
             while not self._add_changes(operation, operation._changes):
                 self._begin(schema)
-        self._note_use()
-        self._has_failed = False
+        self._earlier = None
         if self._mode == "sync":
             self.flush()
         elif gathered.size_bytes >= BATCH_BYTES:
@@ -301,9 +306,15 @@ class Session(NewOperations[WriteOperation]):
                 if not self.pending_count:
                     self.end()
 
+    def pending_batches(self) -> list[RowBatch]:
+        """Return the batches of the operations that have not completed. For internal use."""
+        with uninterrupted, self._lock:
+            self._seal()
+            return [sent.batch for sent in self._sent] + [batch for batch, _ in self._sealed]
+
     def keep_newer_rows(self) -> None:
         """Drop the operations that closing must not write (N6). For internal use."""
-        if not (self._has_failed and self.has_pending_operations()) or (reads := self._reads()) is None:
+        if (earlier := self._earlier) is None or not self.has_pending_operations() or (reads := self._reads()) is None:
             return
         with uninterrupted, self._lock:
             self._seal()
@@ -311,7 +322,7 @@ class Session(NewOperations[WriteOperation]):
                 return
             self._take_back_lost()
             unsent, used_at = list(self._sealed), self._used_at
-        kept = without_newer_rows(unsent, used_at, self._leader.rows, reads, self._timeout)
+        kept = without_newer_rows(unsent, used_at, earlier, self._leader.rows, reads, self._timeout)
         with uninterrupted, self._lock:
             if list(self._sealed) == unsent:        # Otherwise another thread is using the session.
                 self._held_bytes += sum(one.size_bytes for one, _ in kept) - sum(one.size_bytes for one, _ in unsent)
@@ -356,7 +367,7 @@ class Session(NewOperations[WriteOperation]):
             count = self._unsent_count + sum(sent.batch.count for sent in self._sent if sent.is_lost)
             self._sealed.clear()
             self._sent.clear()
-            self._held_bytes = 0
+            self._held_bytes, self._earlier = 0, None
             self._stop_timer()
             note_closed(self)
             return count
@@ -422,7 +433,10 @@ class Session(NewOperations[WriteOperation]):
         try:
             yield
         except BaseException:
-            self._has_failed = True
+            if self._earlier is None:
+                self._earlier = [batch for other in open_sessions(self._leader.rows) if other is not self
+                                 for batch in other.pending_batches()]
+                self._note_use()
             raise
 
     def _write_sealed(self, timeout: float | None) -> None:
