@@ -1,11 +1,11 @@
 """What the opening of a log or a tablet does in its repository. wal/repository_port.py leads here.
 
 N1  Only a repository that can be read and written, and lacks the name, lets a missing directory start empty.
-N2  A directory with `restore_if_missing` has the name, and a backup that leads to its writes, before the first one.
+N2  A directory with `restore_if_missing` has the name, and a backup of its own, before its first write.
 N3  It takes the name only if it is the service already, or a complete copy or a restore of it. Any other is refused,
     whether or not the record of its replacement has expired.
-N4  Any other copy or restore gets a name and a backup before its first segment is archived. It has the service's name
-    if it has taken the service's place, or has that name itself. Otherwise it has its own.
+N4  Any other copy or restore gets a name, and a backup that leads to it, before its first segment is archived. It has
+    the service's name if it has taken the service's place, or has that name itself. Otherwise it has its own.
 N5  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
 from __future__ import annotations
@@ -89,7 +89,7 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
                 if (service := _service_at(catalog, root)) is None:
                     service = Service(repository, root.name, repository.home_of(root.name), [])
                     take_over(service, root, since)
-                if has_moved or not _is_backed_up(catalog, service, root):
+                if has_moved or not _is_backed_up(service, root):
                     _back_up(repository, root, service.name, None)
     except BaseException:
         store.close()
@@ -97,8 +97,11 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
     return store
 
 
-def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> None:
-    """N4, for a directory that was opened at the hybrid time `since`. A failure is only a warning."""
+def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> bool:
+    """N4, for a directory that was opened at the hybrid time `since`. A failure is only a warning.
+
+    Returns whether it has just given the directory a name with backups that lead to it.
+    """
     def pause() -> None:
         note_progress()
         time.sleep(_POLL_S)
@@ -109,18 +112,20 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
             open_catalog(repository, may_be_empty=True) as catalog:
         own = _describe(root)
         if any(record.directory_id == own.directory_id for record in catalog.records):
-            return
-        relatives = {service: found for service in catalog.services if (found := _relatives(service, own))}
+            return False
+        relatives = [service for service in catalog.services if service.records and _relatives(service, own)]
         joined = [service for service in catalog.services if service.names(own.directory_id)] or [
             service for service in relatives if root.name in service.directory_names(own.directory_id)]
+        if not (joined or relatives or own.restored_from):      # The archive may be used without a repository.
+            return False
         for service in joined:
-            if service.records and not service.names(own.directory_id):
+            if not service.names(own.directory_id):
                 _succeed(service, own, since)
-        if joined and joined[0].records:
-            if not _is_backed_up(catalog, joined[0], root):
-                _back_up(repository, root, joined[0].name, note_progress)
-        elif own.restored_from or (relatives and not joined):
-            _back_up(repository, root, root.name, note_progress)
+        # The backups of its original lead to a copy, unless several names have that log.
+        if own.restored_from or not joined or relatives != joined:
+            _back_up(repository, root, joined[0].name if joined else root.name, note_progress)
+        return True
+    return False
 
 
 def _describe(root: Path) -> SourceDir:
@@ -152,15 +157,11 @@ def _succeed(service: Service, own: SourceDir, since: int) -> None:
               service.succession(own.directory_id, ended, previous.directory_id, since))
 
 
-def _is_backed_up(catalog: Catalog, service: Service, root: Path) -> bool:
-    """Return whether a service's backups lead to all that a directory archives."""
-    own, is_log = _describe(root), not is_dir(root / WALS)
-    if records := [record for record in service.records if record.directory_id == own.directory_id]:
-        # Only a backup has the name of an encrypted table.
-        return is_log or records[-1].key is None or _log_ids(root) <= records[-1].ends.keys()
-    # A restored tablet has a new log, and a log that several names have may stem from any of them.
-    return bool(service.records) and (is_log or not own.restored_from) \
-        and [one for one in catalog.services if _relatives(one, own)] == [service]
+def _is_backed_up(service: Service, root: Path) -> bool:
+    """Return whether a directory has a backup that leads to all its logs. Only that names an encrypted table."""
+    own = service.source(identity_of_root(root))
+    return any(record.key is None or not record.server_uuid or _log_ids(root) <= record.ends.keys()
+               for record in (own.records[-1:] if own else ()))
 
 
 def _back_up(repository: Repository, root: Path, name: str, note_progress: Callable[[], None] | None) -> None:
@@ -236,17 +237,23 @@ def _take_name(repository: Repository, root: Path, *, is_required: bool) -> bool
 
 
 def _stands_for(service: Service, own: SourceDir) -> bool:
-    """N3. A restore of an earlier time counts too, if it was made after the service's last use."""
+    """N3. A restore of an earlier time counts too, if it was made after the service's last write."""
     if (known := service.source(own.directory_id)) is not None:
         return known in service.current
     if any(last.directory_id == own.directory_id for last in list(service.recorded.values())[-1:]):
         return True
     records = [read_record(files.wal_dir) for files in logs_of(server_roots(own.path))]
     ends = {(record.timeline, record.sequence) for record in records if record}
-    return all((source.directory_id == own.restored_from and source.last_used <= own.restored_at)
-               or (source in _relatives(service, own) and source.logs and all(
-                   (history.branches[-1].name, history.branches[-1].last) in ends for history in source.logs.values()))
-               for source in service.current)
+    is_restore = bool(own.restored_from and service.source(own.restored_from))
+
+    def lacks_nothing_of(source: SourceDir) -> bool:
+        if is_restore and source.last_written <= own.restored_at:
+            return True
+        if not source.logs:
+            return all("" in record.ends for record in source.records)      # It is a log without entries.
+        return all((history.branches[-1].name, history.branches[-1].last) in ends for history in source.logs.values())
+
+    return all(map(lacks_nothing_of, service.current))
 
 
 def _has_archived_elsewhere(repository: Repository, root: Path) -> bool:

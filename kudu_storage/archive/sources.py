@@ -134,6 +134,13 @@ class SourceDir:
         return max([self.last_archived, *(record.started for record in self.records[-1:])])
 
     @property
+    def last_written(self) -> int:
+        """The time of its last stored operation, or a later one if that cannot be read."""
+        lasts = [(branch, branch.find(branch.last_index)) for branch in self.branches]
+        return max([0, *(record.last_timestamp for record in self.records),
+                    *(last.timestamp if last else branch.end_timestamp for branch, last in lasts)])
+
+    @property
     def progress(self) -> dict[str, int]:
         """The last segment of each timeline, and under "" the number of the last backup. It needs no clock."""
         return {"": self.records[-1].number if self.records else 0, **{one.name: one.last for one in self.branches}}

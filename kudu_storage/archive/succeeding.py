@@ -35,7 +35,7 @@ def record_restore(service: Service, root: Path, original: SourceDir, *, ends_al
     """Record that a restored directory follows the source at its path from now on, or all of them. Raises OSError."""
     path = os.path.realpath(root)
     ended = [source for source in service.sources if ends_all or source.path == path]
-    previous = [source for source in service.current if source in ended and (source.records or source is original)]
+    previous = [source for source in service.current if source in ended]
     if (directory_id := identity_of_root(root)) != original.directory_id:       # Tables may have been added to that.
         begin(service, root, service.succession(
             directory_id, ended, (previous[0] if len(previous) == 1 else original).directory_id, access.now()))
@@ -75,9 +75,12 @@ def settle(service: Service, directory_id: str) -> Iterator[InvalidArgument]:
 
 def replaced_error(service: Service, own: SourceDir) -> InvalidArgument:
     advice = "move it away, so that the next start restores the service"
+    public = service.repository.public
     if service.source(own.directory_id) is not None:
-        advice += ("; or, to give up what was written elsewhere since, "
-                   + command("archive", "choose", service.repository.public, own.id))
+        advice += f"; or, to give up what was written elsewhere since, {command('archive', 'choose', public, own.id)}"
+    elif own.restored_from:
+        advice += ("; or, to put this restore in the service's place and give up what was written since, "
+                   + command("archive", "backup", own.path, public, "--name", service.name))
     return InvalidArgument(f"the service {service.name!r} has gone on in another directory, and this one is outdated "
                            "or holds something else", path=own.path, advice=advice)
 

@@ -432,13 +432,10 @@ class LogArchive(ArchivePort):
         store.prepare(timeline.name)
         if timeline.name != record.timeline:
             timeline.note_origin(self._directory.path)
-        is_copy = timeline.number > 1 and not (record.timeline and claim.owns(record.timeline))
-        introduces = (is_copy or is_restored(self._directory.path)) and is_embedded(self._directory.path)
-        if introduces and not self._is_introduced:
-            repository().introduce(self._directory.path, self.options.target, self._opened_at, self._note_progress)
-            self._is_introduced = True
-        if shared is None and not (introduces and is_copy) and (
-                timeline.number > 1 or min(sizes) > 1 or self._last_success is not None):
+        is_backed_up = self._introduce(is_copy=timeline.number > 1 and not (record.timeline
+                                                                            and claim.owns(record.timeline)))
+        if shared is None and not is_backed_up and (timeline.number > 1 or min(sizes) > 1
+                                                    or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
                          "take a new backup, because earlier ones may not reach it",
                          self._directory.path, self.options.name, timeline.name, min(sizes))
@@ -446,6 +443,12 @@ class LogArchive(ArchivePort):
             shared.update(range(min(sizes), min(timeline.first_unexpired(), max(shared))))
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
         self._set_archived(generation, min(sizes) - 1, is_stored=False)
+
+    def _introduce(self, *, is_copy: bool) -> bool:
+        """Let the repository name and back up a copy or a restore, once. Returns whether it has just done so."""
+        path, was_introduced, self._is_introduced = self._directory.path, self._is_introduced, True
+        return not was_introduced and (is_copy or is_restored(path)) and is_embedded(path) \
+            and repository().introduce(path, self.options.target, self._opened_at, self._note_progress)
 
     def _look_for_successor(self) -> None:
         """A8. A store that refuses the question fails no archiving."""

@@ -75,6 +75,8 @@ def test_a_service_whose_backups_have_another_name_is_found_by_its_directory(ser
 
 @slow
 def test_a_backup_with_a_second_name_takes_nothing_from_the_service(service):
+    service.write(**LASTING)
+    service.lose()
     service.write(1, **LASTING)
     assert "regular backups with that name" in service.back_up(name="once").warnings[0]
     archive.delete("safe", "once")
@@ -119,6 +121,36 @@ def test_a_complete_copy_goes_on_and_is_backed_up(service):
     moved = service.at(shutil.copytree("shop", "big/shop"))
     moved.write(2, **LASTING)
     assert not service.problems(max_age="1h") and not moved.back_up().warnings and service.restored() == [1, 2]
+
+
+@slow
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_restore_from_before_the_last_deploy_is_swapped_in(service, goes_on):
+    with service.open(**LASTING) as store:
+        service.add(store, 1)
+        before = moment()
+    service.lose()
+    with service.open(**LASTING) as store:
+        service.add(store, 90)
+        mistaken = moment()
+        service.restored("shop.new", at=before)
+        if goes_on:
+            service.add(store, 91)
+    service.lose()
+    os.rename("shop.new", "shop")
+    if goes_on:
+        with pytest.raises(InvalidArgument, match="give up what was written since") as refused:
+            service.open(**LASTING)
+        run_advised(str(refused.value))
+    service.write(2, **LASTING)
+    assert (service.restored(), service.restored(at=mistaken)) == ([1, 2], [1, 90])
+
+
+@slow
+def test_a_copy_of_an_empty_store_goes_on(service):
+    service.write(**LASTING)
+    service.at(shutil.copytree("shop", "big/shop")).write(1, **LASTING)
+    assert service.restored() == [1]
 
 
 @slow

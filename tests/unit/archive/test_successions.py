@@ -142,7 +142,7 @@ def test_an_encrypted_restore_is_backed_up_by_its_first_opening(service):
 
 def test_a_copy_of_a_service_without_backups_is_no_fork(service):
     service.write(1)
-    service.at(shutil.copytree("shop", "staging")).write(90)
+    service.at(shutil.copytree("shop", "staging")).days(90)
     service.write(2)
     assert (service.restored(), service.restored(name="staging")) == ([1, 2], [1, 90])
 

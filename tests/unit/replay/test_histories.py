@@ -321,8 +321,7 @@ def test_a_restore_does_not_take_a_drill_for_a_quiet_log_that_has_moved_since() 
         add(drill, "Y")
     with opened(shutil.copytree(shutil.move("log", "old"), "log")) as log:
         add(log, "b")
-    with pytest.raises(InvalidArgument, match="forked"):
-        restore("archive", "log", "new", at=during_drill)
+    assert restore("archive", "log", "new", at=during_drill).results[0].count == 1
 
 
 def test_a_drill_from_before_a_truncation_does_not_pass_for_a_log_that_has_moved_since() -> None:
