@@ -100,7 +100,7 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
 def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> bool:
     """N4, for a directory that was opened at the hybrid time `since`. A failure is only a warning.
 
-    Returns whether it has just given the directory a name with backups that lead to it.
+    Returns whether this opening has seen to a backup that leads to the directory's next segments.
     """
     def pause() -> None:
         note_progress()
@@ -111,8 +111,8 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
     with _only_warning(repository, root), access.opened(location, None), _alone(root, pause), \
             open_catalog(repository, may_be_empty=True) as catalog:
         own = _describe(root)
-        if any(record.directory_id == own.directory_id for record in catalog.records):
-            return False
+        if starts := [record.started for record in catalog.records if record.directory_id == own.directory_id]:
+            return max(starts) >= since
         relatives = [service for service in catalog.services if service.records and _relatives(service, own)]
         joined = [service for service in catalog.services if service.names(own.directory_id)] or [
             service for service in relatives if root.name in service.directory_names(own.directory_id)]
