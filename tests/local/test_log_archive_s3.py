@@ -124,13 +124,13 @@ def test_a_log_that_is_left_open_is_archived_at_exit(tmp_path, address):
     assert segments_in(root_of(address) / ID) == segments_in(tmp_path) != {}
 
 
-def test_a_segment_takes_ten_requests(tmp_path, relay, address):
+def test_a_segment_takes_eleven_requests(tmp_path, relay, address):
     with Log.open(tmp_path, create=True, archive=address) as log:
         for size in 10, 7 << 20:
             relay.allow(1000, (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE"))
             log.append(os.urandom(size))
             log.flush_archive()
-    assert 1000 - relay.requests_left == 10
+    assert 1000 - relay.requests_left == 11      # The last one asks whether the directory has been replaced.
 
 
 @pytest.mark.parametrize("theirs", [b"ours", b"theirs"])
