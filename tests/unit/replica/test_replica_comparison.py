@@ -52,15 +52,16 @@ async def test_a_client_gets_the_majoritys_result_although_the_leader_fails_alon
         await group.stopped(leader)
 
 
-@pytest.mark.parametrize("read", ["query", "read_barrier", "snapshot"])
 @in_loop
-async def test_a_leader_that_succeeds_alone_neither_serves_nor_snapshots_that_state(tmp_path, read):
+async def test_a_leader_that_succeeds_alone_takes_no_snapshot_of_that_state_and_stops_serving_it(tmp_path):
+    """Until a follower reports its outcome, a read may see what the leader has acknowledged."""
     async with Members(tmp_path) as group:
         leader = await group.leader()
         leader.machine.accepts.add(b"!x")
         await leader.propose(b"!x")
-        with pytest.raises((ReplicaFailed, consensus.ReplicaClosed)):
-            await getattr(leader, read)()
+        for call in leader.snapshot, leader.query, leader.read_barrier:
+            with pytest.raises((ReplicaFailed, consensus.ReplicaClosed)):
+                await call()
         assert "succeeded on this member, but raised ValueError" in str(await group.stopped(leader))
         assert not leader.status().snapshot_index
 
