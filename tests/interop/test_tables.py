@@ -256,19 +256,32 @@ async def test_mistakes_are_rejected_with_advice(table):
         await table.get(1, timeout="5m")
 
 
+def meets_a_fraction(table):
+    return pytest.warns(UserWarning, match="strict_values") if isinstance(table.target, aio.Table) \
+        else pytest.raises(InvalidArgument, match="not an integer")
+
+
 @on_every_table
-async def test_only_the_asyncio_client_truncates_a_fraction_and_never_in_a_key(table):
-    await table.insert((3.0, "three", None))
-    truncates = isinstance(table.target, aio.Table)
-    with pytest.warns(UserWarning, match="strict_values") if truncates else pytest.raises(InvalidArgument):
-        await table.update({"id": 3, "n": 1.5})
-    for write, *arguments in ((table.upsert, (3.9, "other")), (table.delete, 3.9), (table.increment, 3.9, {"n": 1})):
-        with pytest.raises(InvalidArgument, match="not an integer"):
-            await write(*arguments)
-    with pytest.raises(InvalidArgument):
+async def test_only_the_asyncio_client_truncates_a_fraction_and_warns(table):
+    await table.insert_many(rows := [(3.0, "three", None), (4, "four", None), (5, "five", None)])
+    for write, argument in (table.update, {"id": 3, "n": 1.5}), (table.upsert, (4.9, "other")), (table.delete, 5.9):
+        with meets_a_fraction(table):
+            await write(argument)
+    assert await table.rows() == ([(3, "three", 1), (4, "other", None)] if isinstance(table.target, aio.Table)
+                                  else rows)
+
+
+@on_every_table(with_kudu=False)
+async def test_increments_and_batches_treat_a_fraction_in_a_key_as_other_writes_do(table):
+    await table.insert_many([(3, "three", 0), (4, "four", 0)])
+    await table.increment(3, {"n": 1})
+    with meets_a_fraction(table):
+        await table.increment(3.9, {"n": 1})
+    with meets_a_fraction(table):
         async with table.atomic_batch() as batch:
-            batch.delete((3.9,))
-    assert await table.rows() == [(3, "three", 1 if truncates else None)]
+            batch.delete((4.9,))
+    assert await table.rows() == ([(3, "three", 2)] if isinstance(table.target, aio.Table)
+                                  else [(3, "three", 1), (4, "four", 0)])
 
 
 @pytest.mark.sampled
