@@ -7,22 +7,21 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kudu_storage.archive import access
+from kudu_storage.archive import access, automatic_backups
 from kudu_storage.archive.access import AnyPath, Key
 from kudu_storage.archive.catalog import open_catalog
-from kudu_storage.archive.deleting import withdraw_automatic
 from kudu_storage.archive.listing import BackupInfo, backup_info
-from kudu_storage.archive.sources import logs_of, permissions_for_home
+from kudu_storage.archive.sources import logs_of, permissions_for_home, read_restored
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import RECORDS, Repository, entries, is_there, read
 from kudu_storage.archive.stored.packs import Packs
-from kudu_storage.archive.stored.records import Record, Restored, next_id, read_records
+from kudu_storage.archive.stored.records import Record, is_unclaimed, next_id, read_records, read_successions
 from kudu_storage.archive.succeeding import settle
 from kudu_storage.common import arguments
 from kudu_storage.common.backup_results import BackupProgress, Progress
 from kudu_storage.embedded.backup.directory import back_up
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, NotFound, WaitTimeout
-from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
+from kudu_storage.fs.files.checked_json import encode_checked
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import WALS, segment_name, segment_sequence
 from kudu_storage.fs.files.presence import is_dir
@@ -35,7 +34,7 @@ from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.backup.manifest import read_manifest
-from kudu_storage.wal.lineage import RESTORED, read_truncations
+from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.way_out import reset_advice
@@ -100,7 +99,12 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
                 claim = stack.enter_context(claimed(repository, home, backup_id, newest, is_required=True))
             back_up(roots, copy, None, provider, progress)
             record, server_key = _describe(roots, copy, backup_id, name, started, archived)
-            _require_name(record, earlier, repository)
+            if earlier and not is_automatic and not _is_related(record, earlier) and name != earlier[-1].path \
+                    and is_unclaimed(earlier, read_successions(home).values()):
+                automatic_backups.vacate(repository, home, earlier)
+                newest = []
+            else:
+                _require_name(record, earlier, repository)
             _require_newer(record, newest)
             repository.create_home(home, permissions_for_home(roots, home))
             if not earlier:
@@ -112,7 +116,7 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
                 copy, backup_id, base, lambda *counts: progress and progress(BackupProgress("copying", *counts))))
             _write_record(repository, home, record, claim)
         if not is_automatic:
-            warnings += withdraw_automatic(repository, record.directory_id, home)
+            warnings += automatic_backups.withdraw(repository, record.directory_id, home)
         if any(one.directory_id != record.directory_id for one in newest) \
                 or is_there(repository.notice_for(record.directory_id)):
             with open_catalog(repository, scratch) as catalog:
@@ -172,10 +176,9 @@ def _describe(roots: ServerRoots, copy: Path, backup_id: str, name: str, started
     key = find_key(copy / log)
     tables = {files.tablet_id: read_superblock(files.superblock_path).table_name
               for files in logs_of(server_roots(copy)) if key is None and files.superblock_path is not None}
-    restored = decode_checked(read(roots.wal_root / RESTORED) or b"", lambda stored: Restored(*stored))
     record = Record(backup_id, name, started, end.directory_id, os.uname().nodename, os.path.realpath(roots.wal_root),
-                    restored, manifest, tables, [], [], SourcePermissions.of(logs_of(roots), os.sep),
-                    key and key.wrapped, [], {}, False)
+                    read_restored(roots.wal_root), manifest, tables, [], [],
+                    SourcePermissions.of(logs_of(roots), os.sep), key and key.wrapped, [], {}, False)
     archiving = {files.tablet_id or manifest.source_id: _first_write_after(files.wal_dir, remembered.sequence)
                  for files in logs_of(roots) if (remembered := read_record(files.wal_dir)) and remembered.sequence}
     return replace(record, archived_logs=sorted(archived & archiving.keys()),
@@ -205,17 +208,22 @@ def _require_newer(record: Record, newest: Sequence[Record]) -> None:
                                                            "rolled it back on purpose, back up after its next write")
 
 
+def _is_related(record: Record, earlier: Sequence[Record]) -> bool:
+    """Return whether a backup is of one of the directories that have its name, or of a copy or a restore of one."""
+    ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
+    return bool(record.restored and record.restored.name == record.name) or any(
+        one.directory_id == record.directory_id or one.manifest.source_id in ids
+        # The backup of an empty log has no id.
+        or (not one.manifest.source_id and record.manifest.source_id in {*record.archived_logs} - {*one.other_logs})
+        for one in earlier)
+
+
 def _require_name(record: Record, earlier: Sequence[Record], repository: Repository) -> None:
     """Refuse a directory that has nothing in common with those that have the name, or that was emptied."""
     if any(one.directory_id == record.directory_id and one.manifest.source_id not in ("", record.manifest.source_id)
            for one in earlier) and not any(cut.kept_index == 0 for cut in read_truncations(record.path)):
         raise InvalidArgument(f"the directory no longer holds the data that is backed up as {record.name!r}",
                               path=record.path, advice="restore that, or back up the new data with another --name")
-    ids = {record.manifest.source_id, record.restored and record.restored.source_id} - {""}
-    if earlier and not (record.restored and record.restored.name == record.name) and not any(
-            one.directory_id == record.directory_id or one.path == record.path or one.manifest.source_id in ids
-            # The backup of an empty log has no id.
-            or (not one.manifest.source_id and record.manifest.source_id in {*record.archived_logs} - {*one.other_logs})
-            for one in earlier):
+    if earlier and not _is_related(record, earlier) and not any(one.path == record.path for one in earlier):
         raise InvalidArgument(f"the name {record.name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
                               path=str(repository.root), advice="another name, with --name or the argument name")

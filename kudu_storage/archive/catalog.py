@@ -51,7 +51,7 @@ class Catalog:
             except PermissionError:
                 self.unreadable.append(f"{BACKUPS}/{home.name}")
                 continue
-            sources = {one.directory_id: SourceDir(one.directory_id, one.host, one.path, *_restore_of(one))
+            sources = {one.directory_id: SourceDir.of(one.directory_id, one.host, one.path, one.restored)
                        for one in records}
             for record in records:
                 sources[record.directory_id].records.append(record)
@@ -75,11 +75,12 @@ class Catalog:
     def _add_logs(self, service: Service) -> None:
         """Give the sources their branches, and add the directories that have archived as the service without a backup.
         """
+        own_ids = {source.directory_id for source in service.sources}
         known = {"", *(record.directory_id for record in self.records),
                  *(one.directory_id for other in self.services if other is not service and other.records
                    for one in other.recorded.values())}
+        known -= {one.directory_id for one in service.recorded.values()} - own_ids      # Successors have both names.
         ids = {tablet_id for source in service.sources for tablet_id in source.tablet_ids}
-        own_ids = {source.directory_id for source in service.sources}
         paths = {source.path for source in service.sources}
         chosen = {name for one in service.recorded.values() for name in (one.directory_id, one.previous)}
         earlier = {tablet_id for record in service.records[:1] for tablet_id in record.other_logs}
@@ -174,10 +175,6 @@ def _is_original(branch: Branch, source: SourceDir, service: Service) -> bool:
     return owner is not None and source.path != "" and not source.restored_from \
         and all(owner.since < record.started for record in service.records) \
         and os.path.basename(source.path) not in service.directory_names(source.directory_id)
-
-
-def _restore_of(record: Record) -> tuple[str, int]:
-    return (record.restored.directory_id, record.restored.timestamp) if record.restored else ("", 0)
 
 
 def retirement_of(branch: Branch) -> str:

@@ -1,19 +1,17 @@
-"""Deletes a name that is no longer in use, and the automatic backups that another name has made unnecessary."""
+"""Deletes a name that is no longer in use."""
 from __future__ import annotations
 
-import contextlib
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from kudu_storage.archive.access import AnyPath, Key, opened
 from kudu_storage.archive.catalog import Catalog, open_catalog, retirement_of
-from kudu_storage.archive.expiry import ExpiryReport, delete_unused_packs
+from kudu_storage.archive.expiry import ExpiryReport
 from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import logs_of
 from kudu_storage.archive.stored.claims import read_claims
 from kudu_storage.archive.stored.files import RECORDS, RETIRED, Repository, entries
-from kudu_storage.archive.stored.records import read_records, read_successions
 from kudu_storage.archive.succeeding import is_here
 from kudu_storage.errors import DirectoryLocked, InvalidArgument
 from kudu_storage.fs.files.presence import is_dir
@@ -91,25 +89,3 @@ def _remove_tree(repository: Repository, directory: Location) -> None:
         shutil.rmtree(directory, ignore_errors=True)
     elif is_dir(directory.parent / directory.name):
         directory.rmtree()
-
-
-def withdraw_automatic(repository: Repository, directory_id: str, named: Location) -> Iterator[str]:
-    """Take a copy out of the name that only its opening has given it, now that a backup has given it another.
-
-    A name that `restore_if_missing` uses stays. This yields a warning for it if no backup has ever had that name.
-    """
-    for home in repository.homes():
-        with contextlib.suppress(OSError):      # It is another user's, or backups may not delete.
-            records = [] if home == named else read_records(home)[0]
-            own = [record for record in records if record.directory_id == directory_id]
-            if not own or not all(record.is_automatic for record in own):
-                continue
-            is_unnamed = all(record.is_automatic for record in records)
-            if not any(one.is_final for one in read_successions(home).values()):
-                # The name would otherwise lead to an earlier directory of the copy.
-                for record in records if is_unnamed and own[-1] is records[-1] else own:
-                    repository.delete(home / RECORDS / record.id)
-                delete_unused_packs(repository, home)
-            elif is_unnamed:
-                yield (f"the option restore_if_missing restores this directory as {own[0].name!r}, and needs regular "
-                       "backups with that name")

@@ -42,7 +42,7 @@ class ExpiryReport:
 
     Attributes:
         name: The name of the backups.
-        kept, deleted: The ids of backups, oldest first.
+        kept, deleted: The ids of the backups that the policy counts, oldest first.
         segment_count: The number of archived segments that were deleted.
         problems: Why more was kept than the policy asks for, such as a corrupt backup.
     """
@@ -59,9 +59,10 @@ def expire(location: AnyPath, name: str | None = None, *, keep: int | None = Non
     """Delete the backups that neither `keep` nor `keep_within` keeps, and the segments that only they need.
 
     It is safe beside archivers, backups and restores, and when it is killed. It reads the backups that it keeps, and a
-    corrupt one does not count. The count goes on across restores and moves, but each branch of a fork has its own. Logs
-    without any backup are left alone. Backups outside the repository are unknown to it, and may lose the segments that
-    continue them.
+    corrupt one does not count. The count goes on across restores and moves, but each branch of a fork has its own. The
+    backups that openings have taken count only with `restore_if_missing`, or if the name has no others. Logs without
+    any backup are left alone. Backups outside the repository are unknown to it, and may lose the segments that continue
+    them.
 
     Args:
         location: The repository.
@@ -134,6 +135,7 @@ class _Plan:
         if [source] == self.service.current:
             for earlier, _ in list(self.service.line_of(source))[1:]:
                 usable += [one for one in earlier.records[::-1] if not usable or one.number < usable[-1].number]
+        usable = [record for record in usable if record in self.service.counted]
         while count := self._retention.kept_count([to_micros(record.started) / 1e6 for record in usable]):
             troubles = {record: trouble for record in usable[:count] if (trouble := self._trouble(record))}
             if not troubles:
@@ -185,8 +187,9 @@ class _Deletion:
             for path in (*(home / CHOICES / name for name in plan.outdated),
                          *(self._repository.notice_for(source.directory_id) for source in plan.retired)):
                 self._repository.delete(path)
-        return ExpiryReport(plan.service.name, tuple(sorted(record.id for record in plan.kept)), tuple(plan.deleted),
-                            count, tuple(plan.problems))
+        shown = {*plan.service.corrupt, *(record.id for record in plan.service.counted)}
+        return ExpiryReport(plan.service.name, tuple(sorted(shown & {record.id for record in plan.kept})),
+                            tuple(sorted(shown & {*plan.deleted})), count, tuple(plan.problems))
 
     def _write(self, write: Callable[[], None]) -> None:
         """X5. An object store at its quota has no error code of its own."""

@@ -71,9 +71,10 @@ class BranchInfo:
         branch: The id that `choose()` and the argument `branch` take.
         place: Its host and path, or an empty string if they are unknown.
         state: "current" for the service, "ended" for one that was replaced, and "forked" while several may be current.
-        backups: Oldest first.
+        backups: Those that `backup()` has stored, oldest first.
         logs: Its tablets, or its one log.
         problems: A sentence for each backup of the name whose record is corrupt.
+        automatic_backups: Those that an opening has stored, because no other led to its archived segments.
     """
 
     name: str
@@ -83,6 +84,7 @@ class BranchInfo:
     backups: tuple[BackupInfo, ...]
     logs: tuple[LogInfo, ...]
     problems: tuple[str, ...]
+    automatic_backups: tuple[BackupInfo, ...] = ()
 
 
 def list_backups(location: AnyPath, name: str | None = None, *, key: Key = None, old_keys: Sequence[bytes] = ()
@@ -114,9 +116,10 @@ def _branches_of(catalog: Catalog, service: Service) -> Iterator[BranchInfo]:
         is_forked = len(service.current) > 1 or source.clone_error() is not None
         yield BranchInfo(service.name, source.id, source.place,
                          "ended" if source not in service.current else "forked" if is_forked else "current",
-                         tuple(map(backup_info, source.records)),
+                         tuple(backup_info(record) for record in source.records if not record.is_automatic),
                          tuple(log_info(catalog, service, source, one) for one in sorted(source.tablet_ids)),
-                         corrupt_records(service))
+                         corrupt_records(service),
+                         tuple(backup_info(record) for record in source.records if record.is_automatic))
 
 
 def starts_of(service: Service, source: SourceDir, tablet_id: str) -> Iterator[tuple[Record | None, LogEnd]]:

@@ -5,7 +5,8 @@ N2  A directory with `restore_if_missing` has the name, and a backup of its own,
 N3  It takes the name only if it is the service already, or a complete copy or a restore of it. Any other is refused,
     whether or not the record of its replacement has expired.
 N4  Any other copy or restore gets a name, and a backup that leads to it, before its first segment is archived. It has
-    the service's name if it has taken the service's place, or has that name itself. Otherwise it has its own.
+    the service's name if it has taken the service's place, or has that name itself. Otherwise it has its own, or
+    its path if another directory has or wants that name.
 N5  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
 from __future__ import annotations
@@ -27,10 +28,9 @@ from kudu_storage.archive.backing_up import store_backup
 from kudu_storage.archive.catalog import Catalog, open_catalog
 from kudu_storage.archive.restoring import restore
 from kudu_storage.archive.services import Service
-from kudu_storage.archive.sources import SourceDir, identity_of_root, logs_of
+from kudu_storage.archive.sources import SourceDir, identity_of_root, logs_of, read_restored
 from kudu_storage.archive.stored.claims import claimed
-from kudu_storage.archive.stored.files import Repository, is_there, read
-from kudu_storage.archive.stored.records import Restored
+from kudu_storage.archive.stored.files import Repository, is_there
 from kudu_storage.archive.succeeding import begin, is_here, replaced_error, take_over
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import Closable
@@ -43,7 +43,6 @@ from kudu_storage.errors import (
     WaitTimeout,
 )
 from kudu_storage.fs.file_system import contents
-from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import BACKUPS, WALS, segment_name
 from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.presence import is_dir
@@ -52,7 +51,6 @@ from kudu_storage.fs.files.staged_directory import INNER_STAGING, StagedDirector
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive_record import read_record
-from kudu_storage.wal.lineage import RESTORED
 from kudu_storage.wal.way_out import command
 
 _log = get_logger(__name__)
@@ -111,11 +109,13 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
     with _only_warning(repository, root), access.opened(location, None), _alone(root, pause), \
             open_catalog(repository, may_be_empty=True) as catalog:
         own = _describe(root)
-        if starts := [record.started for record in catalog.records if record.directory_id == own.directory_id]:
+        succeeded = [service for service in catalog.services if service.names(own.directory_id)]
+        if starts := [record.started for service in succeeded[:1] or catalog.services for record in service.records
+                      if record.directory_id == own.directory_id]:
             return max(starts) >= since
         relatives = [service for service in catalog.services if service.records and _relatives(service, own)]
-        joined = [service for service in catalog.services if service.names(own.directory_id)] or [
-            service for service in relatives if root.name in service.directory_names(own.directory_id)]
+        joined = succeeded or [service for service in relatives
+                               if root.name in service.directory_names(own.directory_id)]
         if not (joined or relatives or own.restored_from):      # The archive may be used without a repository.
             return False
         for service in joined:
@@ -123,15 +123,19 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
                 _succeed(service, own, since)
         # The backups of its original lead to a copy, unless several names have that log.
         if own.restored_from or not joined or relatives != joined:
-            _back_up(repository, root, joined[0].name if joined else root.name, note_progress)
+            _back_up(repository, root, joined[0].name if joined else _own_name(catalog, own), note_progress)
         return True
     return False
 
 
+def _own_name(catalog: Catalog, own: SourceDir) -> str:
+    name = os.path.basename(own.path)
+    paths = {record.path for record in catalog.records if record.name == name}
+    return own.path if paths and own.path not in paths else name
+
+
 def _describe(root: Path) -> SourceDir:
-    restored = decode_checked(read(root / RESTORED) or b"", lambda stored: Restored(*stored))
-    return SourceDir(identity_of_root(root), os.uname().nodename, os.path.realpath(root),
-                     *((restored.directory_id, restored.timestamp) if restored else ("", 0)))
+    return SourceDir.of(identity_of_root(root), os.uname().nodename, os.path.realpath(root), read_restored(root))
 
 
 def _log_ids(root: Path) -> set[str]:

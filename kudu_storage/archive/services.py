@@ -20,7 +20,7 @@ from typing import Final
 from kudu_storage.archive import access
 from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import RECORDS, Repository, is_there
-from kudu_storage.archive.stored.records import Record, Succession
+from kudu_storage.archive.stored.records import Record, Succession, is_unclaimed
 from kudu_storage.common.hybrid_time import from_micros, time_text
 from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
@@ -51,9 +51,14 @@ class Service:
 
     @property
     def is_unclaimed(self) -> bool:
-        """Whether no backup and no `restore_if_missing` has asked for this name, as for a drill that archives."""
-        return all(record.is_automatic for record in self.records) \
-            and not any(one.is_final for one in self.recorded.values())
+        return is_unclaimed(self.records, self.recorded.values())
+
+    @cached_property
+    def counted(self) -> list[Record]:
+        """The backups that a retention policy counts. The automatic ones must not displace those that were asked for.
+        """
+        has_option = any(one.is_final for one in self.recorded.values())
+        return [record for record in self.records if has_option or not record.is_automatic] or self.records
 
     def has_expired(self, *records: Record) -> bool:
         """Return whether one of these backups was deleted after the catalog was read (claims.C1). Raises OSError."""

@@ -12,10 +12,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from kudu_storage.archive.stored.files import is_there
-from kudu_storage.archive.stored.records import Record
+from kudu_storage.archive.stored.files import is_there, read
+from kudu_storage.archive.stored.records import Record, Restored
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import WALS, TabletFiles
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.presence import is_dir
@@ -25,7 +26,7 @@ from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.wal.archive.history import Branch, History, Route
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive.layout import EXPIRED
-from kudu_storage.wal.lineage import directory_id
+from kudu_storage.wal.lineage import RESTORED, directory_id
 
 
 @dataclass(eq=False)
@@ -42,6 +43,10 @@ class SourceDir:
     restored_at: int = 0
     records: list[Record] = field(default_factory=list)
     logs: dict[str, History] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, directory_id: str, host: str, path: str, restored: Restored | None) -> SourceDir:
+        return cls(directory_id, host, path, *((restored.directory_id, restored.timestamp) if restored else ("", 0)))
 
     def __str__(self) -> str:
         return f"{self.id} ({self.place!r}, in use until {time_text(self.last_used)})"
@@ -166,6 +171,11 @@ def _was_left_for(older: Branch, newer: Branch) -> bool:
 def identity_of_root(root: Path) -> str:
     """Return the id of the directory of a log, or of a WAL root. Raises OSError."""
     return directory_id(str(root / WALS / "any" if is_dir(root / WALS) else root))
+
+
+def read_restored(root: Path) -> Restored | None:
+    """Return what a directory is a restore of, if it is one. Raises OSError."""
+    return decode_checked(read(root / RESTORED) or b"", lambda stored: Restored(*stored))
 
 
 def logs_of(roots: ServerRoots) -> list[TabletFiles]:

@@ -92,8 +92,9 @@ def _lines_of(branch: BranchInfo) -> Iterator[str]:
     if branch.state == "forked":
         yield "  problem: other directories use this name too; name the real one with `kudu-storage archive choose`"
     yield from (f"  problem: {problem}" for problem in branch.problems)
-    yield from [f"  backup {one.id}: {size_text(one.size_bytes)}, {size_text(one.new_bytes)} new"
-                for one in branch.backups] or ["  no backups"]
+    yield from [f"  {kind} {one.id}: {size_text(one.size_bytes)}, {size_text(one.new_bytes)} new"
+                for kind, backups in (("automatic backup", branch.automatic_backups), ("backup", branch.backups))
+                for one in backups] or ["  no backups"]
     for log in branch.logs:
         table = "" if log.table_name is None else f"table {log.table_name}, "
         yield f"  {table}log {log.tablet_id}: {counted(log.segment_count, 'archived segment')}"

@@ -39,5 +39,5 @@ def test_the_counter_keeps_all_that_it_has_archived_and_needs_no_command(tmp_pat
                     service.kill()
             shutil.rmtree(directory.parent)
         assert archived >= LIVES // 2 and not archive.expire(url, keep=2)[0].problems
-        assert [len(branch.backups) for branch in archive.list_backups(url)] == [1, 1]
+        assert [len(branch.automatic_backups) for branch in archive.list_backups(url)] == [1, 1]
         assert [(report.count >= archived, report.problems) for report in archive.check(url)] == [(True, ())]

@@ -6,6 +6,7 @@ import grp
 import pwd
 import re
 import secrets
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -168,6 +169,11 @@ class Succession(NamedTuple):
 
     def write(self, repository: Repository, home: Location, timestamp: int) -> None:
         repository.write(home / CHOICES / next_id(home / CHOICES, timestamp), encode_checked(self))
+
+
+def is_unclaimed(records: Iterable[Record], successions: Iterable[Succession]) -> bool:
+    """Return whether no backup and no `restore_if_missing` has asked for a name, as for a drill that archives."""
+    return all(record.is_automatic for record in records) and not any(one.is_final for one in successions)
 
 
 def read_successions(home: Location) -> dict[str, Succession]:

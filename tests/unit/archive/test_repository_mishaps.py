@@ -201,7 +201,7 @@ def test_expiry_frees_a_full_disk(monkeypatch):
         write(self, path, data)
 
     monkeypatch.setattr(Repository, "write", write_if_space)
-    assert len(archive.expire("safe", keep=1)[0].deleted) == 5 and len(shop.files("expired")) == 2
+    assert len(archive.expire("safe", keep=1)[0].deleted) == 4 and len(shop.files("expired")) == 2
     assert shop.restored() == [1, 2, 3, 4, 5] and not shop.problems()
 
 

@@ -376,7 +376,7 @@ def test_an_encrypted_repository_needs_keys_only_to_restore(service):
     assert done.exit_code == 0, done.output
     new.write(123456790)
     forget_keys()
-    assert len(archive.expire("safe", keep=1)[0].kept) == 1 and archive.list_backups("safe")[0].logs[0].spans
+    assert len(archive.expire("safe", keep=1)[0].deleted) == 2 and archive.list_backups("safe")[0].logs[0].spans
     with pytest.raises(MissingKey, match="old_keys"):
         new.restored()
     with pytest.raises((MissingKey, CorruptionError)):

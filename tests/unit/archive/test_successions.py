@@ -140,6 +140,55 @@ def test_an_encrypted_restore_is_backed_up_by_its_first_opening(service):
     assert (service.restored(), service.restored(name="staging")) == ([1, 2], [1, 90])
 
 
+@pytest.mark.parametrize("is_opened_first", [True, False])
+@pytest.mark.parametrize("path", ["shop", "new/shop"])
+def test_a_successor_stays_in_its_name_when_it_is_backed_up_under_another(service, path, is_opened_first):
+    service.days(1)
+    service.lose()
+    service.restored(path, take_over=True)
+    service.at(path).write(2) if is_opened_first else service.at(path).back_up(name="once")
+    service.at(path).back_up(name="once") if is_opened_first else service.at(path).write(2)
+    service.at(path).write(3)
+    service.at(path).lose()
+    archive.expire("safe", keep=1)
+    assert service.restored() == service.restored(name="once") == [1, 2, 3] and not service.problems()
+
+
+@pytest.mark.parametrize("other", ["b/db", "a/db"])
+def test_a_drill_gives_its_name_to_the_first_backup_that_asks_for_it(service, other):
+    service.days(1)
+    service.restored("a/db")
+    service.at("a/db").write(2)
+    service.at("a/db").lose()
+    service.at(other).write(7)
+    assert not service.at(other).back_up().warnings and not service.problems()
+    assert (service.restored(name="db"), service.restored(name=os.path.realpath("a/db"))) == ([7], [1, 2])
+
+
+def test_a_drill_whose_name_is_taken_is_known_by_its_path(service):
+    service.days(1)
+    service.at("b/db").days(7)
+    service.restored("a/db")
+    service.at("a/db").write(2)
+    assert (service.restored(name="db"), service.restored(name=os.path.realpath("a/db"))) == ([7], [1, 2])
+    service.at("a/db").back_up(name="drill")
+    assert sorted(states()) == [("db", "current"), ("drill", "current"), ("shop", "current")]
+
+
+def test_automatic_backups_displace_none_that_were_asked_for(service):
+    asked = service.days(1)
+    for number in 2, 3:
+        service.lose()
+        service.restored("shop")
+        asked += service.days(number)
+    branches = archive.list_backups("safe")
+    assert [one.id for branch in branches for one in branch.backups] == asked
+    assert [len(branch.automatic_backups) for branch in branches] == [0, 1, 1]
+    for keep in 3, 2, 1:
+        assert archive.expire("safe", keep=keep)[0].kept == tuple(asked[-keep:])
+    assert len(service.files("records/*")) == 1 and service.restored() == [1, 2, 3] and not service.problems()
+
+
 def test_a_copy_of_a_service_without_backups_is_no_fork(service):
     service.write(1)
     service.at(shutil.copytree("shop", "staging")).days(90)
