@@ -308,6 +308,8 @@ class RestoredLogs:
         else:
             self.warnings += [f"{name} is corrupt, so the surviving directory's segment was used"
                               for name in continuation.replaced]
+            if options.at is None and _was_emptied(continuation):
+                return self._rebuilding.empty_log(files, ReplayOptions(continuation=continuation))
         allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
         if self._record and tablet_id in self._record.ends and continuation is not None:
             allows_short |= _limit_gap(continuation, self._record, options.at)
@@ -348,6 +350,14 @@ class RestoredLogs:
                    and (own is None or end[:2] == own[:2] if continuation is None
                         else route_of(continuation.route.branch, end, at).fit != Fit.DIVERGES)
                    for record in self._source.records)
+
+
+def _was_emptied(continuation: Continuation) -> bool:
+    """Return whether a log is known to have had no entry since `truncate_after(0)`."""
+    branch = continuation.route.branch
+    outlines = (branch.outline(sequence) for sequence in range(branch.first, branch.last + 1))
+    return continuation.problem is None and any(not cut.kept_index for cut in branch.truncations) \
+        and all(outline is not None and not outline.last_index for outline in outlines)
 
 
 def _has_log(files: TabletFiles) -> bool:

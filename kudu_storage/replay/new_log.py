@@ -79,12 +79,8 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
         MissingOperations: The log has no entry before `at`.
         CorruptionError, DiskError: Nothing is left in `out`.
     """
-    if out.is_in_place:
-        raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=out.path)
-    staging, disk = str(out.root), Disk()
+    staging, disk = _begin(out, key), Disk()
     try:
-        if key is not None:
-            store_log_key(staging, key, disk)
         is_alone = kept_index is None and all(Path(file.path).parent == backup for file in segments)
         with survey_log(backup, keeps_open=True, is_strict=True) if is_alone else survey_files(segments) as survey:
             for number, member in enumerate(members := survey.require_intact(), 1):
@@ -109,6 +105,22 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
             sources = {os.path.basename(file.path): file.path for file in segments}
             error.path = sources.get(os.path.basename(error.path), str(backup))
         raise
+
+
+def write_empty_log(backup: Path, out: OutputDirectory, key: WrappedKey | None, surviving: Path | None) -> None:
+    """Durably write a log without entries in `out`, with the consumers of a backup (G2). It gets a new id."""
+    staging = _begin(out, key)
+    for name in _positions(backup, surviving):
+        NumberFile(consumer_path(staging, name)).write(1, Disk())
+    Log.open(staging, create=True).close()
+
+
+def _begin(out: OutputDirectory, key: WrappedKey | None) -> str:
+    if out.is_in_place:
+        raise InvalidArgument("a log can be rebuilt only in an empty or new directory", path=out.path)
+    if key is not None:
+        store_log_key(str(out.root), key, Disk())
+    return str(out.root)
 
 
 def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:

@@ -29,7 +29,7 @@ from kudu_storage.protos import pb
 from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.metadata import load_metadata
-from kudu_storage.replay.new_log import NewLog, is_plain_log, rebuild_log
+from kudu_storage.replay.new_log import NewLog, is_plain_log, rebuild_log, write_empty_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, with_config, write_new_tablet
 from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
 from kudu_storage.replay.point_in_time import MAYBE_TRUNCATED, LeftOut, left_out_notes
@@ -161,6 +161,13 @@ class Rebuilding:
                     return done
             del result, read        # A compaction has deleted blocks, or the second reading has found more writes.
             tries.pause()
+
+    def empty_log(self, files: TabletFiles, options: ReplayOptions) -> RebuildResult:
+        """Write a log without entries in the place of one that `truncate_after(0)` has emptied."""
+        assert options.continuation is not None
+        write_empty_log(files.wal_dir, self.output, self._writing(files, options).key, options.continuation.surviving)
+        note = f"restored in {self.output.path} as a log without entries"
+        return RebuildResult(self.output.path, None, None, 0, None, (note,))
 
     def undo(self) -> None:
         """Remove the tablets that one() has written, so that no program starts with only some of its tables."""

@@ -189,6 +189,28 @@ def test_automatic_backups_displace_none_that_were_asked_for(service):
     assert len(service.files("records/*")) == 1 and service.restored() == [1, 2, 3] and not service.problems()
 
 
+@pytest.mark.parametrize("key", [None, bytes(range(32))])
+@pytest.mark.parametrize("is_backed_up_again", [False, True])
+def test_a_log_that_was_emptied_comes_back_empty_with_its_consumers(key, is_backed_up_again):
+    service = Service("log", key=key)
+    with service.open() as log:
+        service.add(log, 1)
+        log.consumer("mail").close()
+    service.days(2)
+    with service.open() as log:
+        log.truncate_after(0)
+    if is_backed_up_again:
+        service.back_up()
+    assert not service.problems()
+    for numbers in [], [], [3]:
+        service.lose()
+        with service.open(restore_if_missing=True) as log:
+            assert list(log.consumers()) == ["mail"]
+            for number in numbers:
+                service.add(log, number)
+        assert service.numbers() == service.restored() == numbers and not service.problems()
+
+
 def test_a_copy_of_a_service_without_backups_is_no_fork(service):
     service.write(1)
     service.at(shutil.copytree("shop", "staging")).days(90)
