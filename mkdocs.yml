@@ -52,6 +52,7 @@ plugins:
 nav:
   - Overview: index.md
   - quickstart.md
+  - guarantees.md
   - Embed a log or a table: [log.md, embedding.md, objects.md, shared.md, web_servers.md, conditional_writes.md, protocols.md]
   - Back up and rebuild: [recovery.md, scrub.md, replay.md, commands.md]
   - Replicate a table: [node.md]
@@ -83,6 +84,7 @@ nav:
       - reference/files.md
       - reference/flags.md
       - reference/metrics.md
+      - reference/earlier_upgrades.md
       - differences.md
       - glossary.md
       - benchmarks.md
@@ -91,6 +93,7 @@ nav:
   - Internals:
       - architecture.md
       - contributing.md
+      - internals/code_map.md
       - internals/kudu_classes.md
       - internals/log.md
       - internals/shared_log.md

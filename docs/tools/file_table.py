@@ -10,8 +10,8 @@ PAGE: Final = Path(__file__).parents[1] / "reference" / "files.md"
 _INTRODUCTION: Final = f"""\
 # Files
 
-This page is generated from `kudu_storage/fs/files/kinds.py`. It lists each file of a store and of an archive, and what
-happens if it is missing or corrupt. `*` stands for any text. Copy or move a store as a whole directory, because a
+This page is generated from `kudu_storage/fs/files/kinds.py`. It lists each file that this package writes, and what
+happens if it is missing or corrupt. `*` stands for any text. Always copy or move a whole directory, because a
 shell's `*` leaves its hidden files behind.
 
 Each log's directory records its format version, which is {FORMAT_VERSION}. A later one is refused with `NewerVersion`.
@@ -19,13 +19,13 @@ The encodings [slots](../formats/metadata.md#slots) and [record](../formats/meta
 version. The others are Kudu's, hold data, or stay as they are for processes of release 0.6.0.
 
 "Copied by" names the copies that get the file: a *backup*, the output of `wal repair --out` (*repair*), and a restored
-or rebuilt store (*restore*).
+or rebuilt directory (*restore*).
 """
 _PLACES: Final = {Place.LOG: "In the directory of a log", Place.ARCHIVE: "In an archive",
                   Place.ROOT: "In the root of tablets, of a server or of a Raft replica"}
 _WAYS_OUT: Final = {Loss.NOTHING: "None is needed.", Loss.REOPENING: "Opening heals it.", Loss.OWNER: "",
-                    Loss.REPAIR: "[Repair](../recovery.md#repair-a-store).",
-                    Loss.DATA: "[Repair](../recovery.md#repair-a-store) or restore.", Loss.RESTORE: "Restore."}
+                    Loss.REPAIR: "[Repair](../recovery.md#repair-a-log-or-a-tablet).",
+                    Loss.DATA: "[Repair](../recovery.md#repair-a-log-or-a-tablet) or restore.", Loss.RESTORE: "Restore."}
 
 
 def files_page() -> str:

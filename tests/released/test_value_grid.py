@@ -1,4 +1,4 @@
-"""What an earlier release did with a value, this build does too, or docs/upgrading.md names the wrong result."""
+"""What an earlier release did with a value, this build does too, or the notes on upgrading name the wrong result."""
 from __future__ import annotations
 
 import json
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.real_time, pytest.mark.frames]
 
 HERE = Path(__file__).resolve().parent
 RELEASES = {"0.5.0": COMPARING_COMMIT, "0.6.0": SHARING_COMMIT}
-# The words of docs/upgrading.md for a corrected result, and the names of the outcomes that they excuse.
+# The words of those notes for a corrected result, and the names of the outcomes that they excuse.
 CORRECTED = {
     "SQL takes a time without a zone as UTC": r"sql .* \| unixtime_micros \| (naive|naive text|date|numpy)",
     "`seen < ?` missed a row of the same microsecond": r"sql (select|delete) < \| unixtime_micros \| nanoseconds",
@@ -80,6 +80,7 @@ def test_values_give_the_results_of_earlier_releases_or_a_named_correction(tmp_p
                     unexplained[name] = f"{result} in {version}, and now {now[name] or 'a refusal'}"
     assert not unexplained
     assert used == CORRECTED.keys()
-    upgrading = " ".join((HERE.parents[1] / "docs/upgrading.md").read_text().split())
+    upgrading = " ".join(word for page in ("docs/upgrading.md", "docs/reference/earlier_upgrades.md")
+                         for word in (HERE.parents[1] / page).read_text().split())
     assert not [words for words in CORRECTED if words not in upgrading]
     assert not disagreements(now)

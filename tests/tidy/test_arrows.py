@@ -101,9 +101,9 @@ PURE = {"__future__", "bisect", "collections", "dataclasses", "enum", "typing", 
 NETWORK = {"socket", "asyncio", "ssl", "http", "urllib"}
 
 
-def table_of(heading: str) -> list[list[str]]:
+def table_of(heading: str, page: str = PAGE) -> list[list[str]]:
     """The rows of the page's table whose first heading this is."""
-    lines = PAGE[PAGE.index(f"\n| {heading} |"):].strip().split("\n\n")[0].splitlines()
+    lines = page[page.index(f"\n| {heading} |"):].strip().split("\n\n")[0].splitlines()
     return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:]]
 
 
@@ -153,7 +153,7 @@ def test_the_page_has_each_native_package_in_a_layer() -> None:
 
 def test_the_functions_and_classes_that_the_page_leads_to_exist() -> None:
     words = {word for path in SOURCES for word in re.findall(r"\w+", path.read_text())}
-    for _, response, *_ in table_of("question"):
+    for _, response, *_ in table_of("question", (ROOT / "docs/internals/code_map.md").read_text()):
         names = [name for name in re.findall(r"`([\w.]+)(?:\(\))?`", response) if not re.search(r"\.p[yx]\w*$", name)]
         assert {part for name in names for part in name.split(".")} <= words, response
 

@@ -152,15 +152,15 @@ _STORE = Place.LOG | Place.ROOT
 BACKUP: Final = _kind(_STORE, ".kudu-storage.backup", _E.JSON, _L.NOTHING,
                       "The directory still opens, but is no longer a backup that the next one replaces.")
 RESTORED: Final = _kind(_STORE, ".kudu-storage.restored", _E.RECORD, _L.OWNER,
-                        "A repository takes the store for another one, and no longer knows its original.")
+                        "A repository takes the directory for another one, and no longer knows its original.")
 KEY_ROTATION: Final = _kind(_STORE, "kudu-storage.key-rotation", _E.RECORD, _L.OWNER,
-                            "A key rotation that has begun to change files cannot be finished, so the store must be "
+                            "A key rotation that has begun to change files cannot be finished, so the directory must be "
                             "restored.")
 OWNER_LOCK: Final = _kind(_STORE, ".kudu-storage.owner", _E.NONE, _L.NOTHING,
-                          "Processes that share the store must be restarted.")
+                          "Processes that share the directory must be restarted.")
 OWNER_SOCKET: Final = _kind(_STORE, ".kudu-storage.socket", _E.NONE, _L.NOTHING,
-                            "Processes that share the store must be restarted.")
-SET_ASIDE: Final = _kind(_STORE, "set-aside*", _E.DATA, _L.NOTHING, "The store has already gone on without them.")
+                            "Processes that share the directory must be restarted.")
+SET_ASIDE: Final = _kind(_STORE, "set-aside*", _E.DATA, _L.NOTHING, "Nothing reads them any more.")
 _kind(_STORE, ".kudu-storage.staging*", _E.DATA, _L.NOTHING, "An interrupted restore into the directory begins again.")
 
 # -- a root ------------------------------------------------------------------------------------------------------------

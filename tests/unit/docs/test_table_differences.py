@@ -1,4 +1,4 @@
-"""docs/protocols.md lists the differences between the tables' signatures. Run this file to print the list."""
+"""docs/reference/protocols.md lists the differences between the tables' signatures. Run this file to print the list."""
 from __future__ import annotations
 
 import inspect
@@ -8,7 +8,7 @@ from pathlib import Path
 from kudu_storage import AsyncTablet, Tablet
 from kudu_storage.client import Table, aio
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/protocols.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/protocols.md"
 
 
 def names_of(cls):
