@@ -87,7 +87,8 @@ def elements_of(ratios: dict[Bar, Ratio], bottom: int) -> Iterator[str]:
     for power in range(lowest, highest + 1):
         x = x_of(2.0 ** power)
         yield f'<path d="M{x} {TOP - 2}V{bottom}" stroke="{GRID if power else MUTED}"/>'
-        yield text_at(x, TOP - 12, str(2 ** power) if power >= 0 else f"1/{2 ** -power}", MUTED, ' text-anchor="middle"')
+        tick = str(2 ** power) if power >= 0 else f"1/{2 ** -power}"
+        yield text_at(x, TOP - 12, tick, MUTED, ' text-anchor="middle"')
     y = TOP + ROW_HEIGHT // 2
     for group, bars in GROUPS.items():
         yield text_at(16, y, group, style=bold)

@@ -25,7 +25,8 @@ _PLACES: Final = {Place.LOG: "In the directory of a log", Place.ARCHIVE: "In an 
                   Place.ROOT: "In the root of tablets, of a server or of a Raft replica"}
 _WAYS_OUT: Final = {Loss.NOTHING: "None is needed.", Loss.REOPENING: "Opening heals it.", Loss.OWNER: "",
                     Loss.REPAIR: "[Repair](../recovery.md#repair-a-log-or-a-tablet).",
-                    Loss.DATA: "[Repair](../recovery.md#repair-a-log-or-a-tablet) or restore.", Loss.RESTORE: "Restore."}
+                    Loss.DATA: "[Repair](../recovery.md#repair-a-log-or-a-tablet) or restore.",
+                    Loss.RESTORE: "Restore."}
 
 
 def files_page() -> str:

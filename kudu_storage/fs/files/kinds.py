@@ -154,8 +154,8 @@ BACKUP: Final = _kind(_STORE, ".kudu-storage.backup", _E.JSON, _L.NOTHING,
 RESTORED: Final = _kind(_STORE, ".kudu-storage.restored", _E.RECORD, _L.OWNER,
                         "A repository takes the directory for another one, and no longer knows its original.")
 KEY_ROTATION: Final = _kind(_STORE, "kudu-storage.key-rotation", _E.RECORD, _L.OWNER,
-                            "A key rotation that has begun to change files cannot be finished, so the directory must be "
-                            "restored.")
+                            "A key rotation that has begun to change files cannot be finished, so the directory must "
+                            "be restored.")
 OWNER_LOCK: Final = _kind(_STORE, ".kudu-storage.owner", _E.NONE, _L.NOTHING,
                           "Processes that share the directory must be restarted.")
 OWNER_SOCKET: Final = _kind(_STORE, ".kudu-storage.socket", _E.NONE, _L.NOTHING,
