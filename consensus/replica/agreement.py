@@ -150,7 +150,7 @@ class Agreement:
         peer.report, peer.asked_index, peer.is_late = report, last, report.outcomes.last < first <= last
         index = self.own.first_difference(report.outcomes, 0) or 0
         peer.matched_index = index - 1 if index else min(self.own.last, report.outcomes.last)
-        if 0 < index <= self.agreed_index and self.divergence is None:      # C6
+        if 0 < index <= self.agreed_index and self.divergence is None:      # An agreed outcome is final (C6).
             others = {one: its for one, its in self._finals(index, group).items() if differ(self.own.at(index), its)}
             if len(others) >= majority_size(len(group.voters)):
                 self._diverge(index, others)
@@ -273,7 +273,8 @@ class Agreement:
                 peer = self.peer(name) if group.can_ask else Peer(ABSTENTION)
             known, _, led_terms = peer.report or Report(Outcomes(1, 0))
             has_led = term in led_terms or term < led_terms[0]
-            if known.last < index or (is_suspect and peer.asked_index < index and not has_led):     # C9
+            # A record from before a suspect error is read again (C9).
+            if known.last < index or (is_suspect and peer.asked_index < index and not has_led):
                 silent.append(name)
                 awaited += [] if peer.is_late else [name]
             elif index < known.first:

@@ -56,7 +56,7 @@ class DiskState(StateMachine):
         self._machine, self._directories, self.record, self._set_aside = machine, directories, record, set_aside
         self.resumed_index = 0      # The state had this operation when the log was opened.
         self.is_loaded = self.has_outgrown_snapshot = False     # also as of then
-        self.outgrown_bytes = 0     # K6
+        self.outgrown_bytes = 0     # Only a peer's state of at least this size may replace ours (K6).
         self._saving = asyncio.Lock()
 
     @property
@@ -92,7 +92,8 @@ class DiskState(StateMachine):
         if index or snapshot.manifest.machine_index:
             return index < snapshot.manifest.machine_index
         check_loadable(self._machine, snapshot)
-        stored_bytes = await to_the_end(self._directories.content_bytes, snapshot.manifest)       # K5
+        # An empty state must not replace a database, so their sizes decide (K5).
+        stored_bytes = await to_the_end(self._directories.content_bytes, snapshot.manifest)
         found_bytes = await self._measure(
             0, stored_bytes, "has applied no operation, and is smaller than the one with which its group began")
         if found_bytes is not None and found_bytes > stored_bytes:

@@ -134,7 +134,8 @@ class Repair:
             if way is Way.REFUSE:
                 error.advice = error.advice if part == _STATE else _ALONE
                 raise error
-            if way is not Way.START_OVER and metadata is not None and end is not None:      # E1
+            # The vote floor is durable before any file is moved (E1).
+            if way is not Way.START_OVER and metadata is not None and end is not None:
                 metadata.write_origin(replace(metadata.origin, vote_floor=max(end, metadata.origin.vote_floor),
                                               lost_term=max(end.term, metadata.origin.lost_term)))
             if not (self.is_signalled if part == _STATE else self.is_enabled):

@@ -87,7 +87,7 @@ class Inbox:
         async with self._lock:
             here = self._size if piece.snapshot_id == self._snapshot_id else 0
             if here == piece.snapshot_id.size:
-                self._snapshot_id = None        # C4
+                self._snapshot_id = None  # It is confirmed only once more, since the replica may have ignored it (C4).
             if here == piece.snapshot_id.size or not piece.data:
                 return here
             if piece.offset != here or here + len(piece.data) > piece.snapshot_id.size:

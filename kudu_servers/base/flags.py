@@ -137,7 +137,7 @@ class Flags:
         self.given: dict[str, Value] = {}
         self.warnings: list[str] = []
         self.checks: list[Callable[[Flags], None]] = []     # each raises InvalidArgument for inconsistent values
-        self._unused: dict[str, Value] = {}                 # F4
+        self._unused: dict[str, Value] = {}                 # Forced values that are shown, but never used (F4).
         self._watchers: list[tuple[Callable[[], None], Collection[str]]] = []
         self._file_count = 0
         for name, text in self._pairs(arguments):

@@ -149,7 +149,7 @@ class MemoryLimit:
         return 0 if self._shared is None else self._shared.cache.stats()["bytes"]
 
     def _limit_block_cache(self, is_tight: bool) -> None:
-        """L6."""
+        """Stop the cache's growth when rows are down to their share, so that scans need not be refused (L6)."""
         if self._shared is not None:
             lacking_bytes = self.limit_bytes // 16 - self._scheduler.used_bytes - self.free_bytes() if is_tight else 0
             self._shared.cache.resize(max(self.cache_bytes - max(0, lacking_bytes), self.cache_bytes // 4))

@@ -74,7 +74,7 @@ class Watch(Generic[_Loaded]):
     async def _reload(self) -> None:
         self._tried = self._seen
         value = await in_thread(self._load)
-        if await in_thread(self._versions) != self._tried:      # L2
+        if await in_thread(self._versions) != self._tried:      # The files changed while they were read (L2).
             self._tried = []
             return
         self._adopt(value)

@@ -176,7 +176,8 @@ def _require(privileges: Privileges, needs: Iterable[Need]) -> None:
 
 def _require_visible(privileges: Privileges, table: Resource, description: str) -> None:
     if not privileges.allows(Action.METADATA, table):
-        raise _denial(privileges, Action.METADATA, description)     # A3
+        # The error must not show whether the table exists (A3).
+        raise _denial(privileges, Action.METADATA, description)
 
 
 def _denial(privileges: Privileges, action: Action, description: str) -> MasterRefusal:

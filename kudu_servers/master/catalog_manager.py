@@ -207,7 +207,7 @@ class CatalogManager:
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
         if self._is_alone or self._peers.refusal(request.source_uuid) is not None:
             raise InvalidArgument("the system catalog can be copied only from a master in this master's Raft "
-                                  "configuration")      # S3
+                                  "configuration")      # Only a member may replace the catalog (S3).
         if self._needs_admission() and not self.joining.is_admitted:
             return CopyDenial.UNDER_WAY
         return await self.manager.start_tablet_copy(request)

@@ -73,7 +73,7 @@ class Joining:
         listed, flags = self._group.listed, self._base.flags
         if len(listed) < 2 and not self._group.are_seeds:
             return initial_config({self._base.uuid.encode(): "".join(listed)})
-        if len(listed) == 1:        # J5
+        if len(listed) == 1:        # Tablet servers may yet name other masters (J5).
             await asyncio.sleep(_HEARTBEAT_WAIT_S)
         loop = asyncio.get_running_loop()
         began = loop.time()
@@ -156,7 +156,8 @@ class Joining:
         if leader is None or leader.config is None or own is None:
             refusal: str | None = self._why_no_leader(survey, own)
         elif (peer := peer_of(leader.config, me)) is None:
-            is_stranger = self._group.are_seeds and not _predecessor(leader, own, me)      # J5
+            # With seeds, it asks only for the place at its own address (J5).
+            is_stranger = self._group.are_seeds and not _predecessor(leader, own, me)
             refusal = "it is no member, and waits to be added" if is_stranger else await self._ask_to_add(leader, own)
         elif peer.member_type == MemberType.VOTER:
             refusal = await self._ask_to_demote(leader, leader.config)

@@ -66,7 +66,7 @@ class Relocation:
                 await self._ask_for_new_address(survey)
 
     def _note_rival(self, survey: Survey) -> None:
-        """M1."""
+        """Note another process with this master's UUID, beside which it must start no election (M1)."""
         me, seqno = self._base.uuid.encode(), self._base.endpoint.instance_seqno
         rival = next((one for one in survey.masters if one.uuid == me and one.instance_seqno != seqno), None)
         trouble = None if rival is None else f"its directory is a copy of that of the master at {rival.address}"
@@ -83,7 +83,7 @@ class Relocation:
         peers.announced = {uuid: address for uuid, address in found.items() if address != members[uuid]}
 
     async def _ask_for_new_address(self, survey: Survey) -> None:
-        """M2."""
+        """Have the leader write this master's new address into the configuration (M2)."""
         leader, me = survey.leader, self._base.uuid.encode()
         if leader is not None and leader.config is not None and peer_of(leader.config, me) is not None:
             with contextlib.suppress(RpcError):

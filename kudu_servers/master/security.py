@@ -170,7 +170,8 @@ class ClusterKeys:
         return {number: key.expires for number, key in self._keys.items()}
 
     def _signer(self) -> SigningKey | None:
-        if self._authority is not None and self._authority.has_expired(time.time()):        # M5
+        # A client would keep the expired CA, and trust no server (M5).
+        if self._authority is not None and self._authority.has_expired(time.time()):
             return None
         number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
         return None if number is None else self._keys[number]
@@ -218,7 +219,7 @@ class ClusterKeys:
         elif method == "GetTableSchema":
             response.authz_token.CopyFrom(signer.sign(self._expiry("authz"), authz={
                 "username": peer.user, "table_privilege": privilege_of(peer.user, response)}))
-        elif not self._keyring.is_mutual:       # member_certificate.N2
+        elif not self._keyring.is_mutual:       # Under mutual TLS, a master issues no token (member_certificate.N2).
             own = self._keyring.certificate
             response.ca_cert_der.extend([*authority.trusted, *(own.external_cas if own else ())])
             if peer.is_confidential and peer.identity.authentication not in _BEARER_CREDENTIALS:

@@ -94,7 +94,7 @@ def adopt_tablet(directory: str, *, table_name: str | None = None, disk: Disk | 
             _settle(roots, _adoptable(roots, table_name), table_name, disk)
             with locked(roots):
                 writing.close(writing.open(marker, os.O_WRONLY | os.O_CREAT))
-        writing.sync_dir(str(top))      # A3
+        writing.sync_dir(str(top))      # The marker is durable before the first file moves (A3).
         _move(top, top / NODE_TSERVER, writing)
         _keep_read_times(server_roots(top / NODE_TSERVER), writing)
         rebuild_catalog(str(top), disk=writing)
@@ -184,7 +184,8 @@ def _move(top: Path, root: Path, disk: Disk) -> None:
     others = [name for name in sorted(os.listdir(top))
               if kinds.kind_of(kinds.Place.ROOT, name) in (kinds.SET_ASIDE, kinds.CLOCK_BOUND, kinds.RESTORED,
                                                            kinds.BACKUP, kinds.OWNER_LOCK, kinds.OWNER_SOCKET)]
-    for name in (*_DIRECTORIES, *others, INSTANCE):     # A4
+    # The instance file moves last, so that earlier releases create no table here (A4).
+    for name in (*_DIRECTORIES, *others, INSTANCE):
         if exists(top / name, follow_symlinks=False):
             disk.rename(str(top / name), str(root / name))
         disk.sync_dir(str(root))

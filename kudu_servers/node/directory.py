@@ -49,7 +49,7 @@ def read_record(directory: str) -> Record | None:
     """Raises DiskError or NewerVersion."""
     try:
         return load_record(NODE, NODE.path(directory), lambda value: Record(**value), "the node's record")
-    except (BadChecksum, BadFormat):      # D3
+    except (BadChecksum, BadFormat):      # It only repeats what is known elsewhere (D3).
         return None
 
 
@@ -61,7 +61,7 @@ def read_arguments(directory: str) -> dict[str, Any] | None:
     """Return those of the program that has last opened the node, for Settings.from_json(). Raises as read_record()."""
     try:
         return load_record(NODE_ARGUMENTS, NODE_ARGUMENTS.path(directory), dict, "the record of the node's arguments")
-    except (BadChecksum, BadFormat):      # D3
+    except (BadChecksum, BadFormat):      # It only repeats the program's arguments (D3).
         return None
 
 
@@ -103,7 +103,7 @@ class NodeLock:
 
     @property
     def may_serve(self) -> bool:
-        """D2."""
+        """Whether this process may serve the directory, which it leaves to `node run` (D2)."""
         return self.is_current and (self._is_dedicated or not is_locked(self._file.fd, _DEDICATED_BYTE))
 
     def acquire(self) -> bool:

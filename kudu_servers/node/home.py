@@ -57,7 +57,7 @@ class Home:
 
     @property
     def awaits_fork(self) -> bool:
-        """H2."""
+        """Whether this is gunicorn's master process, which leaves the serving to its workers (H2)."""
         return self._parent_pid == os.getpid()
 
     def join(self) -> None:
@@ -82,7 +82,7 @@ class Home:
         self.replicas.clear()
         if not threads_are_greenlets():
             self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides)
-        else:       # H3
+        else:       # The servers need the operating system's threads (H3).
             with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock:
                 if lock.acquire():
                     claim(directory, settings)

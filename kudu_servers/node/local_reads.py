@@ -106,7 +106,7 @@ class LocalReader:
         return [] if uncovered else [tablets.tablets[part.tablet].id for part in parts]
 
     def _read(self, tablet: ReplicatedTablet, read: Callable[..., Any], keys: Any) -> Any:
-        """L1."""
+        """Read the replica's rows in the caller's thread, or return MISS (L1)."""
         rows, tablet_id = tablet.rows, tablet.tablet_id
         if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):
             return MISS

@@ -56,7 +56,7 @@ def consequences(survey: Survey) -> Iterator[str]:
 async def recover(group: Group, survey: Survey) -> None:
     """Raises ClusterError or Timeout."""
     lost = _lost(survey)
-    for tablet_id in reversed(lost):        # V1
+    for tablet_id in reversed(lost):        # The catalog comes last, so that the recovery can be repeated (V1).
         survivors = survey.quorums[tablet_id].survivors
         address = max(survivors, key=lambda at: survivors[at].last)
         best = survivors[address]

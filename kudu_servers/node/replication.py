@@ -56,7 +56,8 @@ class Replication:
         return [_address(server) for server in self._tservers.by_uuid.values() if not _is_node(server)]
 
     def _admits(self, server: TServer) -> bool:
-        return not _is_node(server) or self.members().get(_address(server), False)      # F2
+        # A node gets replicas only while its master is a voter (F2).
+        return not _is_node(server) or self.members().get(_address(server), False)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -78,7 +79,8 @@ class Replication:
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
             factor = self._factor(leader, table, members) + bool(outdated)
-            if table.entry.num_replicas != factor and not leaving:      # F3
+            # Former members go before the factor falls, or the master might evict a member (F3).
+            if table.entry.num_replicas != factor and not leaving:
                 await self._set_factor(leader, table, factor)
             if table.creating:
                 leader.due.set()
@@ -91,7 +93,8 @@ class Replication:
         if not table.creating:
             return len(members)
         is_unplaced = any(tablet.entry.state == TabletState.PREPARING for tablet in table.creating)
-        if is_unplaced and asyncio.get_running_loop().time() >= self._patient_until:     # F4
+        # New tablets do not wait for a node that is down (F4).
+        if is_unplaced and asyncio.get_running_loop().time() >= self._patient_until:
             return min(len(members), max(majority_size(sum(members.values())), len(leader.tasks.candidates())))
         return int(table.entry.num_replicas)
 

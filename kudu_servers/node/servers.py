@@ -70,12 +70,12 @@ class NodeServers:
 
     async def run(self, may_go_on: Callable[[], bool]) -> None:
         """Serve until end(), until `may_go_on()` is false in a thread, or until a server's files are gone."""
-        if await self._is_given_up():       # S3
+        if await self._is_given_up():       # Its logs may contradict the group's (S3).
             paths = [os.path.join(self._directory, name) for name in (NODE_TSERVER, NODE_MASTER)]
             copy = await in_thread(set_aside, self._directory, "node", paths, Disk())
             _log.warning("the group was recovered without this node, which now refills itself; its files, with any "
                          "writes that the recovery has lost, are in %s", copy)
-        if await in_thread(self._needs_own_catalog):        # S2
+        if await in_thread(self._needs_own_catalog):        # A node that has replicas must found no new group (S2).
             await in_thread(rebuild_catalog, self._directory)
         tasks = [start_task(self._keep(NODE_TSERVER, self._run_tserver)),
                  start_task(self._keep(NODE_MASTER, self._run_master))]
@@ -130,7 +130,7 @@ class NodeServers:
 
     # -- the two servers -----------------------------------------------------------------------------------------------
     async def _keep(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        """S1."""
+        """Run a server, and start it again after each failure, because the cause may pass (S1)."""
         pause_s = _PAUSE_S_MIN
         while True:
             try:

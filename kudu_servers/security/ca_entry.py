@@ -57,12 +57,14 @@ class CaEntry:
 
     def renewed(self, life_s: int) -> pb.CaEntryPB:
         entry = self._next()
-        entry.certificate = self.authority.sign_authority(self.authority, life_s)       # E2
+        # The same key and name verify the same servers (E2).
+        entry.certificate = self.authority.sign_authority(self.authority, life_s)
         return entry
 
     def rotated(self, life_s: int, bits: int, now: float) -> pb.CaEntryPB:
         old, entry = self.authority, self._next()
-        new = CertificateAuthority.new(life_s, bits, self._password, f"{CA_NAME}-{secrets.token_hex(4)}")       # E4
+        # Kudu's certificates identify their issuer only by its name (E4).
+        new = CertificateAuthority.new(life_s, bits, self._password, f"{CA_NAME}-{secrets.token_hex(4)}")
         entry.private_key, entry.certificate = new.private_key, new.certificate
         entry.state.previous_certificate = old.certificate
         entry.state.cross_certificates.insert(0, old.sign_authority(new, int(old.expires_at.timestamp() - now)))

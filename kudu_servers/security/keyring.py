@@ -210,7 +210,8 @@ class Keyring:
         """Add TokenSigningPublicKeyPBs. Raises BadFormat."""
         if self.tokens is not None:
             self.tokens.add(published)
-            if self.tokens.latest >= 0 and not self.is_mutual:      # member_certificate.N2
+            # Under mutual TLS, no token is accepted (member_certificate.N2).
+            if self.tokens.latest >= 0 and not self.is_mutual:
                 self.terms.check_token = self.tokens.user_of
 
     def fill_heartbeat(self, request: pb.TSHeartbeatRequestPB) -> None:

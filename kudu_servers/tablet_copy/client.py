@@ -290,7 +290,8 @@ class TabletCopy:
 
     # -- files ---------------------------------------------------------------------------------------------------------
     async def _fetch_all(self, begun: Begun, superblock: pb.TabletSuperBlockPB) -> None:
-        files = [*(segment(sequence) for sequence in begun.sequences),      # K4
+        # The log goes first, so that the source can release it early (K4).
+        files = [*(segment(sequence) for sequence in begun.sequences),
                  *(block(reference.block_id) for reference in live_references(superblock))]
         self._done, self._total, self._kept = 0, len(files), 0
         if begun.source_uuid != self._source_uuid:

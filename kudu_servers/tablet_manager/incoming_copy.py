@@ -122,7 +122,7 @@ class _ServersCopy(TabletCopy):
         await self._disk.run(self._owner.host.files.ensure_consensus, self.tablet_id, begun.term, begun.config)
         await self._replica.reload()
         await self._replica.stop()                  # a tombstone's voter would have leaders ask for more copies
-        await self._replica.vote()                  # C1
+        await self._replica.vote()                  # The group may need this vote to finish the copy (C1).
         self._replica.enter(State.INITIALIZED, "Tablet Copy: downloading files")
         self._owner.report_begun(None)
 
@@ -131,12 +131,12 @@ class _ServersCopy(TabletCopy):
             shared = self._owner.host.shared
             await self._disk.run(write_results, str(shared.roots.wal_root / WALS / self.tablet_id),
                                  await self._fetch_container(begun, WRITE_RESULTS), shared.disk)
-        await self._replica.stop()                  # C1
+        await self._replica.stop()                  # No vote may come while the copy writes the metadata (C1).
         last = self._replica.last
         await super().finish(begun)
         await self._disk.run(self._target.close)    # a tablet is open or being copied, never both
         await self._replica.reload()
-        await self._replica.open()                  # C2
+        await self._replica.open()                  # The source's session anchors its log until the replica runs (C2).
         self._replica.is_corrupt = False            # If it does not open, it has nothing that the source lacks.
         if self._replica.awaits_copy and self._replica.failure is not None:     # The source's log may be corrupt.
             self._replica.copy_backoff.next_delay_s(self._replica.failure, time.monotonic())

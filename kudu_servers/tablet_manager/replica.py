@@ -78,7 +78,8 @@ class Host:
     on_change: Callable[[str], None]
     release: Callable[[str], Awaitable[None]]
     quiescing: bool = False
-    awaits_master: bool = False     # tserver/relocation.M1
+    # It may be a copy of a running server, so it starts no election (tserver/relocation.M1).
+    awaits_master: bool = False
     attempts: FailedAttempts = field(default_factory=FailedAttempts)
     start_scrub: Callable[[ReplicatedTablet], None] | None = None       # It blocks.
 
@@ -113,8 +114,9 @@ class ManagedReplica:
         self.transition: str | None = None
         self.sizes = (0, 0)         # bytes on disk and live rows, as last measured
         self.backoff, self.copy_backoff = Backoff(), Backoff()
-        self.awaits_copy = False        # L3
-        self.is_corrupt = self.has_diverged = False     # tablet_manager/set_aside.A1
+        self.awaits_copy = False        # Its log is corrupt, and to its peers it is a tombstone (L3).
+        # Its files may have the only copy of some rows (tablet_manager/set_aside.A1).
+        self.is_corrupt = self.has_diverged = False
         self._host, self._on_failure = host, on_failure
         self._closed_at: OpId | None = None
         self._closing: asyncio.Task[None] | None = None

@@ -136,7 +136,8 @@ class ChangeService:
 
 
 def _last_change_until(tablet: ReplicatedTablet | None, since: int, until: int) -> int:
-    is_known = tablet is not None and tablet.clean_time >= until and since >= tablet.rows.ancient_history_mark     # H1
+    # Where a scan would wait or fail, the client must scan (H1).
+    is_known = tablet is not None and tablet.clean_time >= until and since >= tablet.rows.ancient_history_mark
     return _last_change(tablet) if is_known else _UNKNOWN
 
 

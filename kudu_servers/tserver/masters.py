@@ -32,7 +32,7 @@ class Masters:
         self.listed = [join_address(*address) for address in listed]
         self.addresses = list(listed)
         self.heartbeaters: list[Heartbeater] = []
-        self._aliases: dict[str, Heartbeater] = {}      # L3
+        self._aliases: dict[str, Heartbeater] = {}      # By a later address of the same master (L3).
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 

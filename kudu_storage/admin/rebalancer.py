@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
 TURN_AUTOMATIC_OFF: Final = "kudu-storage master set_flag_for_all MASTERS auto_rebalancing_enabled false"
-_PLAN_AGE_S_MAX: Final = 60.0   # A6
+_PLAN_AGE_S_MAX: Final = 60.0   # Writes use space too, so a plan becomes outdated (A6).
 _BOOTSTRAPPING: Final = 0       # kudu.tablet.TabletStatePB
 _RESURVEY_S: Final = 10.0       # without a finished move; a server may have failed
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.2, 5.0   # between two surveys that find nothing to do yet
@@ -213,7 +213,8 @@ class Rebalancer:
             await self._cancel_hopeless_moves(report)
             check_servers(report, settings)
             moved_count, changing = self.moved_count, _changing(report)
-            if inherited is not None and (foreign := _replaced(changing) - inherited):      # A2
+            # Kudu has no lock for rebalancing (A2).
+            if inherited is not None and (foreign := _replaced(changing) - inherited):
                 raise statuses.cluster_error(
                     statuses.ILLEGAL_STATE, f"another rebalancer is moving replicas, among them one of tablet "
                     f"{min(foreign)[0]}", advice="wait until it has finished, or stop it; it may be a master that runs "
@@ -251,7 +252,7 @@ class Rebalancer:
         return [move for move in moves if move.tablet_id not in degraded or (move.tablet_id, move.source) in down]
 
     def _plan_swaps(self, report: Report, *, as_if_healthy: bool = False) -> list[Swap]:
-        """A7."""
+        """Plan swaps that even out sizes. None undoes an earlier one, so that the run ends (A7)."""
         settings = self._settings
         if settings.size_imbalance_threshold is None:
             return []
@@ -356,7 +357,7 @@ class Rebalancer:
                     await members.step_down(await members.replica(state.leader_uuid))
 
     async def _cancel_hopeless_moves(self, report: Report) -> None:
-        """A4."""
+        """Cancel the moves whose targets will not copy, for which the cluster would wait for minutes (A4)."""
         goals, servers = self._settings.goals, report.survey.tablet_servers
         for tablet_id, state in _changing(report).items():
             if not any(peer.attrs.replace for peer in state.committed_config.peers):
@@ -390,7 +391,7 @@ class Rebalancer:
                         task.result()
                         self._count(move)
                         self._stale = Deadline(self._settings.staleness_s_max)
-                    except MoveCancelled:       # A5
+                    except MoveCancelled:       # The next plan would only begin it again (A5).
                         raise
                     except ClusterError as error:
                         schedule.abandon()

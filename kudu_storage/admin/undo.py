@@ -80,7 +80,7 @@ class UndoLog:
                 except ClusterError as error:
                     errors.append(error)
                 else:
-                    del self._changes[key]      # U2
+                    del self._changes[key]      # Only now, so that the report is right after an interrupt (U2).
                     self._undone.append(change.undone)
 
         await asyncio.gather(*(undo_one(key, change) for key, change in self._changes.items()))

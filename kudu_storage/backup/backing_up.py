@@ -131,7 +131,7 @@ def write_backups(tables: Iterable[Table], directory: str | os.PathLike[str], ke
             writers.append(_Writer(snapshot, chain, past.highest_column_id, staging, threads, count, keys))
         for writer in writers:
             client.run(writer.write())
-        return [writer.publish() for writer in writers]     # B1
+        return [writer.publish() for writer in writers]     # None appears before all are written (B1).
 
 
 def _past_of(root: Location, table: Table, keys: Keys, *, full: bool) -> Past:

@@ -139,7 +139,7 @@ def _kind_of(path: Location) -> Kind | None:
     if layout.METADATA not in names and any(name.startswith(layout.MARKER_PREFIX) for name in names):
         return Kind.MARKED
     if not names and isinstance(path, RemotePath):      # a deletion removes the marker before the directory
-        return Kind.MARKED if path.has_directories else None        # C5
+        return Kind.MARKED if path.has_directories else None        # A versioned bucket lists deleted directories (C5).
     if any(name == layout.METADATA or _is_ours(name) for name in names):
         return Kind.WRITTEN
     is_jobs = any(name.startswith("part-") or name in ("_temporary", "_SUCCESS") for name in names)
@@ -212,7 +212,7 @@ def _require_no_gap(newest: Location, at_ms: int, written: Iterable[Location], k
         return
     try:
         from_ms = open_backup(later[min(later)], keys).metadata.from_ms
-    except (CorruptionError, DiskError, MissingKey):        # C2
+    except (CorruptionError, DiskError, MissingKey):        # A corrupt backup outside the chain does no harm (C2).
         return
     if int(newest.name) < from_ms <= at_ms:
         raise CorruptionError(f"the backup {from_ms} ({layout.time_text(from_ms)}) is missing or unfinished",

@@ -89,7 +89,7 @@ class Keys:
         if not is_intact:
             raise BadChecksum("the manifest does not match its checksum")
         key = self._unwrapped.get(wrapped) or self._unwrap(wrapped)
-        if key.signature(stored) != signature:      # K2
+        if key.signature(stored) != signature:      # The checksum has matched, so the key is wrong (K2).
             raise _wrong_key(wrapped)
         self._unwrapped[wrapped] = key
         return key.decrypt(stored), key

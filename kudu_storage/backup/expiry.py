@@ -55,7 +55,8 @@ def expired_backups(root: Location, table_id: str, retention: Retention, keys: K
     kept = retention.kept({one.to_ms: None if one.backup is None else one.backup.metadata.from_ms for one in finished})
     expired = [entry for entry in reversed(finished) if entry.to_ms not in kept]
     try:
-        for entry in (entry for entry in finished if entry.to_ms in kept):      # X2
+        # The old backups may be the last that can be restored (X2).
+        for entry in (entry for entry in finished if entry.to_ms in kept):
             if entry.state is State.NEEDS_KEY:
                 raise MissingKey(entry.problem, intact=_UNCHANGED)
             if entry.state is not State.OK or entry.backup is None:
@@ -67,11 +68,12 @@ def expired_backups(root: Location, table_id: str, retention: Retention, keys: K
         raise
     if not expired:
         return []
-    for one, other in pairwise(finished):       # X5
+    for one, other in pairwise(finished):       # A directory may have been copied to preserve it (X5).
         if one.to_ms == other.to_ms:
             raise CorruptionError(f"the same backup is also in {other.path.parent}", path=str(one.path),
                                   intact=_UNCHANGED, advice=f"again after moving the copy or link out of {root}")
-    if entries[-1].state is State.UNFINISHED or directories_in(root, table_id) != listed:       # X4
+    # A backup that takes no lock may continue a chain that would go (X4).
+    if entries[-1].state is State.UNFINISHED or directories_in(root, table_id) != listed:
         raise DirectoryLocked("a backup of this table is being written, or the last one was interrupted",
                               path=str(entries[-1].path.parent), intact=_UNCHANGED,
                               advice="again after the next complete backup")

@@ -136,7 +136,7 @@ class Follower:
         table = self._open_target()
         row = StateRow(table, self.timeout_s, self._generation)
         if self._generation:
-            row.require_own()   # F5
+            row.require_own()   # A run that was superseded must not come back (F5).
         state = row.stored()
         source = self._open_source(state)
         state = state or self._first_state(source, table, row)
@@ -153,7 +153,8 @@ class Follower:
             target.load(chain)
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
-        with refusing_replaced_tablets(source.changes(since, timeout=self.timeout_s)) as events:      # F6
+        # The target may have the only copy of a lost tablet's rows (F6).
+        with refusing_replaced_tablets(source.changes(since, timeout=self.timeout_s)) as events:
             for event in events:
                 target.apply(event)
                 if isinstance(event, Checkpoint) and event.time != self.copied_until:
@@ -326,7 +327,7 @@ class _Target:
         self.apply(checkpoint_after(chain[-1], source.schema))
 
     def _check_properties(self) -> None:
-        """F9."""
+        """End the run if the target has taken over, and keep its paused policy from dropping ranges too early (F9)."""
         target = _reopened(self._table, self._timeout_s)
         _require_no_active_policy(target)
         _require_no_version_column(target)
@@ -406,7 +407,8 @@ class _Target:
     def _alter_columns(self, source: Schema) -> None:
         steps, altered = column_steps(self.state.columns, source)
         if steps:
-            self._store(replace(self.state, altered_columns=altered))       # F2
+            # The next run can then tell whether it was applied (F2).
+            self._store(replace(self.state, altered_columns=altered))
             self._alter(steps)
             self._store(self._with_current_columns(self.state))
         self._alter(attribute_steps(self._table.schema, source))

@@ -68,7 +68,7 @@ def _chain(earlier: Backups, keys: Keys) -> list[StoredBackup]:
     except MissingKey as error:
         error.advice = f"{error.advice}; or {TRY_FULL}"
         raise
-    if keys.are_given and chain[-1].key is None:        # P2
+    if keys.are_given and chain[-1].key is None:        # All backups of a chain are encrypted, or none is (P2).
         raise InvalidArgument("a key was given, but the table's newest backup is not encrypted",
                               path=str(chain[-1].path), advice=TRY_FULL)
     return chain

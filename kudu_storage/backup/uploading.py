@@ -47,7 +47,7 @@ class RemoteStaging:
     def begin(self, table_name: str, to_ms: int) -> Location:
         path = self._root / layout.table_directory(self._table_id, table_name) / str(to_ms)
         (path / self._marker).write_bytes(b"")
-        if any(file.name != self._marker for file in path.iterdir()):       # U3
+        if any(file.name != self._marker for file in path.iterdir()):    # Two writers must not share a directory (U3).
             (path / self._marker).unlink()
             raise DirectoryLocked("another backup of this table has begun in the same millisecond", path=str(path),
                                   advice="again when that one has ended")

@@ -184,7 +184,7 @@ class Rounds:
 
     def _queue(self, event: Event) -> None:
         if not self.is_pinned and self.position.schema is not None:
-            self.events.append(checkpoint_of(self.position))        # N2
+            self.events.append(checkpoint_of(self.position))        # A repeated round must have the same end (N2).
         self.is_pinned = True
         self.events.append(event)
 

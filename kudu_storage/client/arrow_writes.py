@@ -159,7 +159,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
             if batch.count:
                 await stream.put(batch)
                 queue.note_progress()
-            if ends_turn:       # table/write_queue.F5
+            if ends_turn:    # A stream may be endless, so later writes wait only for this batch (table/write_queue.F5).
                 await stream.finish()
                 ends_turn = False
         await stream.finish()

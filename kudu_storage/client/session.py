@@ -299,7 +299,7 @@ class Session:
         """Flush for a client that is being closed. Raises KuduBadStatus for errors that no call has reported."""
         if self._pid != os.getpid():
             return
-        had_errors, also_manual = False, also_manual and not self._is_atomic        # G8
+        had_errors, also_manual = False, also_manual and not self._is_atomic  # An atomic batch may be unfinished (G8).
         if (self._gathering or self._sent) and (also_manual or self._mode == "background"):
             had_errors = self._client._run_direct(_Flush(self))
         if (self._take_had_errors() or had_errors) and (errors := self._errors[:1]):

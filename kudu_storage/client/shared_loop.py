@@ -35,7 +35,7 @@ from kudu_storage.rpc.event_loop import EventLoop
 _Result = TypeVar("_Result")
 # Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
 _Condition: TypeAlias = Callable[[], bool]
-_PAUSE_S: Final = 0.002     # L6
+_PAUSE_S: Final = 0.002     # After such a pause, a server may have closed its connection (L6).
 
 
 class _Job(Generic[_Result]):

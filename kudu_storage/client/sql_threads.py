@@ -41,7 +41,7 @@ class _Call:
         self._is_stopped = True
         while self._connection is not None and not self.future.done():
             self._connection.interrupt()
-            with contextlib.suppress(asyncio.CancelledError):       # T2
+            with contextlib.suppress(asyncio.CancelledError):  # The call ends only once its statement has stopped (T2).
                 await asyncio.wait([self.future], timeout=_INTERRUPT_INTERVAL_S)
 
 
@@ -70,7 +70,8 @@ class SqlThreads:
         finally:
             self._calls.discard(call)
             if self._client is not None:
-                self._cluster.observe(self._client.cluster.latest_timestamp)        # T1
+                # The asyncio client must see the statement's writes (T1).
+                self._cluster.observe(self._client.cluster.latest_timestamp)
             if arguments.get("writable"):
                 self._cluster.locations.doubted_until = asyncio.get_running_loop().time()
 
@@ -84,7 +85,8 @@ class SqlThreads:
     def _run(self, call: _Call, arguments: Mapping[str, Any]) -> Any:
         with self._connecting:
             client = self._client = self._client or self._connect()
-        client.run(_observe(client.cluster, self._cluster.latest_timestamp))        # T1
+        # The statement must see the asyncio client's writes (T1).
+        client.run(_observe(client.cluster, self._cluster.latest_timestamp))
         relation = client._sql(**arguments, on_connect=call.begin)
         return None if relation is None else relation.materialize()
 

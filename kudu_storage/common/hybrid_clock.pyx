@@ -63,7 +63,7 @@ cdef class HybridClock:
     # Where the machine's clock stood when it was last followed, and where `elapsed_us` did. Replaced together.
     cdef int64_t _followed_us, _followed_at_us
     cdef bint _leaped, _has_reference, _was_compared
-    cdef public bint expects_references     # H9
+    cdef public bint expects_references     # After a leap, it is unconfirmed until it gets a reference (H9).
     cdef int64_t _known_error_us            # how far the last reference has shown the machine's clock to be ahead
     cdef object _bound, _raise_bound        # H6; both None without keep_bound()
     cdef object _bound_before_restart

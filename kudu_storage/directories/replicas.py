@@ -141,7 +141,7 @@ def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> Fi
         with _noting_failure(replica, failures):
             rows = take_rows(roots, tablet_id, settings.cache, settings.history_seconds, shared=replica.blocks,
                              committed=committed)
-            for failure in failures.values():       # B3
+            for failure in failures.values():       # A better replica has given way to this one (B3).
                 _log.warning("tablet %s: reading the replica in %s, which may be behind one that cannot be read: %s",
                              tablet_id, roots.wal_root, failure)
             # With the logs of all voters, B2 finds every acknowledged write.

@@ -158,7 +158,8 @@ class TableSource:
             if dropped := [column.name for column in self.schema if column.name in used and column.id not in kept]:
                 raise ViewOutdated(f"column {dropped[0]!r} was dropped from table {self.name!r}")
         try:
-            plan = ScanPlan(view.rowsets, view.memrowsets, self.schema, snapshot, columns, predicates)      # S3
+            # Stores are read by column id, so an older schema version gives the same columns (S3).
+            plan = ScanPlan(view.rowsets, view.memrowsets, self.schema, snapshot, columns, predicates)
             for block in (RankedScan(plan, rankings) if rankings
                           else plan.scan(ordered=self.name in at.ordered, limit=limit, threads=threads)):
                 if len(block):

@@ -102,7 +102,7 @@ def locked_for_erasure(roots: ServerRoots) -> Iterator[None]:
 def erase(roots: ServerRoots, disk: Disk) -> None:
     """Delete all files of a checked and locked file system. After an interruption, call it again. Raises OSError."""
     present = [root for root in all_roots(roots) if is_dir(root)]
-    for root in present:        # E2
+    for root in present:        # No server may start with its old UUID and a part of its files (E2).
         _remove(root, [INSTANCE], disk)
     for root in present:
         _remove(root, [*contents(root), *_DIRECTORIES], disk)

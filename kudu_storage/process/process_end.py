@@ -52,7 +52,7 @@ class Finalizer:
 
     def __init__(self, owner: object, function: Callable[..., object], /, *arguments: Any,
                  is_early: bool = False) -> None:
-        self.is_early = is_early        # X4
+        self.is_early = is_early        # It may use newer objects, so it is closed before them (X4).
         _finalizers[self] = weakref.ref(owner, self), function, arguments
 
     def __call__(self, _: object = None) -> None:

@@ -28,7 +28,8 @@ class SourceDataset(pyarrow.dataset.UnionDataset):      # type: ignore[misc]
 
     def __init__(self, source: Source, read_point: Callable[[], ReadPoint] = ReadPoint, where: Any = None) -> None:
         schema = pyarrow.schema(ArrowStream(source.schema, ()))
-        unreadable = pyarrow.dataset.FileSystemDataset.from_paths(      # D2
+        # Arrow's C++ code must get an error, and not an empty result (D2).
+        unreadable = pyarrow.dataset.FileSystemDataset.from_paths(
             [_NOT_A_FILE], schema, pyarrow.dataset.IpcFileFormat(), pyarrow.fs.LocalFileSystem())
         super().__init__(schema, [unreadable])
         self.source, self._read_point, self._where = source, read_point, where
@@ -113,8 +114,9 @@ def _scanner(source: Source, at: ReadPoint, columns: Any, where: Any, limit: int
              options: Mapping[str, Any]) -> Any:
     names = _needed_columns(source, columns, where)
     rows = ArrowStream(source.schema.project(names), source.scan(names, _predicates(source, where), limit, at))
+    # pyarrow applies the whole filter again, so push-down cannot change the result (D1).
     return pyarrow.dataset.Scanner.from_batches(pyarrow.RecordBatchReader.from_stream(rows), columns=columns,
-                                                filter=where, **options)        # D1
+                                                filter=where, **options)
 
 
 def _predicates(source: Source, where: Any) -> tuple[Predicate, ...]:

@@ -37,10 +37,11 @@ class DuckDbScan:
     def __init__(self, source: Source, snapshots: Snapshots, *, has_placeholder: bool) -> None:
         self.source, self.source_schema = source, source.schema
         self._snapshots = snapshots
-        self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema  # K3
+        # For count(*), DuckDB reads the first column, and the placeholder costs no transfer (K3).
+        self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema
 
     def __arrow_c_schema__(self) -> object:
-        self._snapshots.bind(self.source.table_id)      # K2
+        self._snapshots.bind(self.source.table_id)      # DuckDB asks at each binding, which tells queries apart (K2).
         return ArrowStream(self._declared, (), narrow_decimals=True).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -52,14 +53,14 @@ class DuckDbScan:
         return math.ceil(share * (self.source.estimate_rows() or 0)) or None
 
     def accepts(self, predicate: Any) -> bool:
-        return self._pushed_down(predicate).is_exact        # K1
+        return self._pushed_down(predicate).is_exact        # DuckDB does not apply an accepted filter again (K1).
 
     def stream(self, columns: Sequence[int] | None, filters: Sequence[Any]) -> tuple[object, bool]:
         source = self.source
         wanted = self._declared.columns if columns is None else [self._declared.columns[index] for index in columns]
         names = [column.name for column in wanted if column is not _PLACEHOLDER]
         pushed = [self._pushed_down(node) for node in filters]
-        if not all(one.is_exact for one in pushed):     # K1
+        if not all(one.is_exact for one in pushed):     # DuckDB relies on us for these filters (K1).
             raise InvalidArgument("the table was altered while the query was planned", advice="run the query again")
         predicates = [predicate for one in pushed for predicate in one.predicates]
         schema = source.schema.project(names)

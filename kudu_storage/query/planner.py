@@ -70,7 +70,7 @@ class Definitions:
 
     def __init__(self, root: Any) -> None:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
-        self.may_have_settings = False                      # P2
+        self.may_have_settings = False    # Another dialect, order or collation rules out push-down (P2).
         self._fruitless: dict[int, float] = {}              # by the hash of a key query: when it may run again
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.tree_of = functools.partial(_tree_of, root)
@@ -138,7 +138,7 @@ class Planner:
                  local_names: Collection[str]) -> None:
         self._connection, self._definitions, self._snapshots = connection, definitions, snapshots
         self._local_names = local_names
-        self.uses_transactions = False      # P4
+        self.uses_transactions = False      # A key query that fails would abort a transaction (P4).
 
     def prepare(self, text: str, values: object, tables: Mapping[str, Source]) -> None:
         """Tell the scans of the query that runs next what it needs. `tables` is by folded name."""

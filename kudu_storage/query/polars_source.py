@@ -76,7 +76,7 @@ def lazy_frame(source: Source) -> Any:
         raise MissingExtra(f"scan_polars() needs polars 1.22 or newer, not {polars.__version__}",
                            advice="pip install --upgrade polars, or use to_polars()")
     schema = polars_frame(ScanResult(source.schema, [])).schema
-    if version < (2, 0):        # P5
+    if version < (2, 0):        # It may keep a plan, and run it much later (P5).
         return _scan(source, schema, lambda: None)
     return polars.LazyFrame(schema=schema).pipe_with_schema(lambda _frame, _schema: _planned_scan(source, schema))
 
@@ -114,7 +114,7 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
     conditions = [] if condition is None else _conjuncts(condition)
     names = source.schema.names
     if columns is not None:
-        if not columns and not _has_frames_without_columns():       # P2
+        if not columns and not _has_frames_without_columns():       # Older versions need a column to count rows (P2).
             columns = names[:1]
         names = list(dict.fromkeys([*columns, *(name for one in conditions for name in one.meta.root_names())]))
     # A limit counts the table's rows, whatever the condition says to them.
@@ -135,7 +135,7 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
     for block in source.scan(names, predicates, row_count, at) if row_count != 0 else ():
         is_empty = False
         yield frame_of([block])
-    if is_empty:                        # P2
+    if is_empty:                        # Older versions panic without a frame (P2).
         yield frame_of([])
 
 

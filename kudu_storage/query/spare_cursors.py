@@ -48,7 +48,7 @@ class SpareCursors:
     def keep(self, cursor: Cursor) -> None:
         if cursor.views and all(isinstance(view, DuckDbScan) for view in cursor.views.values()):
             for view in cursor.views.values():
-                del view.source     # U2
+                del view.source     # DuckDB's reference would keep the client from being freed (U2).
             cursor.snapshots.restart(None)
             self._kept.append(cursor)
             del self._kept[:-_KEPT_MAX]

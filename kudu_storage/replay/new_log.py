@@ -127,7 +127,7 @@ def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:
 
 
 def _move_back(log: Log, names: set[str], surviving: Path) -> None:
-    """G2."""
+    """Move these consumers back to before the surviving log's truncations, after which indexes differ (G2)."""
     if not names:
         return
     end = log.get(log.last.index).timestamp

@@ -88,7 +88,7 @@ def _reaches_back(read: ReadReplica, superblock: Superblock, starts_at: int) -> 
 
 
 def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> bool:
-    """A3."""
+    """Whether the log marks a change as flushed that the superblock lacks, which shows it to be outdated (A3)."""
     marked = read.replayer.marked_timestamp
     if not marked:
         return False

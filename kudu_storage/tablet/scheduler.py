@@ -88,11 +88,11 @@ INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_inter
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
 INTERVAL_MAX_S: Final = 2.0
 HISTORY_COUNT: Final = 8            # Kudu's --maintenance_manager_history_size
-LOOK_COUNT: Final = 32              # S9
+LOOK_COUNT: Final = 32              # Tablets in each poll, so that idle ones cost little (S9).
 HEAVIEST_COUNT: Final = 4           # by memory, and as many by log
 REST_S: Final = 0.1                 # for each registered tablet
-FLUSHES_ALONE_S: Final = 10.0       # S11
-PAUSE_POLL_S: Final = 0.1           # S12
+FLUSHES_ALONE_S: Final = 10.0       # Writers must not starve compactions (S11).
+PAUSE_POLL_S: Final = 0.1           # How often a paused merge checks whether to go on (S12).
 RETRY_AFTER_S: Final = 1.0
 RETRY_AFTER_MAX_S: Final = 300.0
 RETRY_AFTER_SHORTAGE_MAX_S: Final = 10.0    # writers may be waiting for the flush once the shortage has passed
@@ -142,13 +142,13 @@ class Scheduler:
         self._memory.reset()
         self._running: list[RunningAction] = []
         self._threads: set[Thread] = set()
-        self._flusher: Thread | None = None       # S10
+        self._flusher: Thread | None = None       # It flushes under pressure while all threads are busy (S10).
         self._ended: deque[EndedAction] = deque(maxlen=HISTORY_COUNT)
         self._totals: dict[Kind, Total] = {}
         self._trouble: str | None = None        # why the last choice could not be made
         self._woken = False
         self._idle_s = self._interval_s
-        self.is_full = False                    # S6
+        self.is_full = False                    # At the budget, writers wait (S6).
         self._waiting_count = 0                 # writers
         self._warn_at = -math.inf
         self._scan_bursts = ScanBursts()
@@ -419,7 +419,8 @@ class Scheduler:
         best = partial(next_action, known, memory, self.policy, dice=self._dice,
                        is_scanning=self._scan_bursts.is_going_on(now))
         chosen = None
-        if not unwanted.kinds and now - self._flushing_since >= FLUSHES_ALONE_S:        # S11
+        # Writers must not starve compactions (S11).
+        if not unwanted.kinds and now - self._flushing_since >= FLUSHES_ALONE_S:
             chosen = best(withheld={member: withheld[member].joined(_NO_FLUSHES) for member in known})
         chosen = chosen or best(withheld=withheld)
         if not unwanted.kinds:

@@ -148,7 +148,8 @@ class LazySegmentList(SegmentList):
             return self._newest.owner_of(index)
         self._closed.errors.clear()     # The files may have been restored.
         term, sequence = slot = self._slot(index)
-        if term == self._state["term"] and sequence in self._older[:-NEWEST_INSPECTED]:        # O2
+        # Raft replaces no operation by one of the same term, so later segments need no inspection (O2).
+        if term == self._state["term"] and sequence in self._older[:-NEWEST_INSPECTED]:
             facts = self._facts_of(sequence)
             last = min(facts.last_index or 0, below - 1)
             if (facts.first_index or INDEX_MAX) <= index <= last and self._slot(last) == slot:

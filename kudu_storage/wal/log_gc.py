@@ -76,7 +76,8 @@ class Collector:
             plan_gc, anchors=self.anchors.holders(), durable_index=end_index, now_micros=time.time_ns() // 1000,
             archive=None if self.archive_facts is None else self.archive_facts())
         count = 2 if _is_automatic.get() and isinstance(segments, LazySegmentList) else len(segments)
-        while (skipped := len(segments) - count - NEWEST_INSPECTED) > 0:        # D4
+        # Old segments are inspected only up to the first that stays (D4).
+        while (skipped := len(segments) - count - NEWEST_INSPECTED) > 0:
             oldest = list(itertools.islice(segments, count))
             policy = replace(self.policy, segments_min=max(self.policy.segments_min - skipped, 1))
             plan = plan_of(oldest + newest_of(segments), policy=policy)

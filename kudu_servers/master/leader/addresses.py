@@ -48,7 +48,7 @@ class Addresses:
         occupants = await asyncio.gather(*(self._tservers.occupant_of(address, server) for address in former))
         if self._tservers.by_uuid.get(server.uuid) is not server:
             raise CallRefused(f"Service unavailable: {server} has registered again meanwhile")
-        if Occupant.RIVAL in occupants:     # A2
+        if Occupant.RIVAL in occupants:     # Another process with its UUID may still run (A2).
             del self._tservers.by_uuid[server.uuid]
             self._rejected.update((server.uuid, address) for address in server.addresses)
             raise duplicate_of(server, former[occupants.index(Occupant.RIVAL)])

@@ -40,7 +40,7 @@ _log = logging.getLogger(logger_name(__name__))
 
 async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB) -> None:
     """Process a tablet server's report, and start the tasks that follow from it. Raises MasterRefusal."""
-    def is_outdated() -> bool:      # U4
+    def is_outdated() -> bool:      # The server has given up on this heartbeat (U4).
         return server.report_number != report.sequence_number or leader.tservers.find(server.instance) is not server
 
     replicas, strangers = report.updated_tablets, 0
@@ -88,7 +88,8 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.Repor
         if table.state == TableState.ALTERING:
             leader.due.set()
         leader.tasks.alter(tablet)
-        if reported.leader == server.uuid and reported == tablet.known:  # U2
+        # Only the current leader knows the health and the sizes (U2).
+        if reported.leader == server.uuid and reported == tablet.known:
             _take_sizes(tablet, report.stats)
             _take_health(leader, tablet, report.schema_version, report.consensus_state)
         elif tablet.last_healthy_report is not None and _has_neighbor(leader, server, tablet):

@@ -189,7 +189,7 @@ def _dimensions(messages: Iterable[pb.PartitionSchemaPB.HashBucketSchemaPB], sch
 
 
 def _check_depth(dimensions: Sequence[object], rules: PartitionSchema) -> None:
-    if len(dimensions) != len(rules.hash_dimensions):       # P2
+    if len(dimensions) != len(rules.hash_dimensions):       # Otherwise partition keys would not compare as bytes (P2).
         raise MasterRefusal("varying number of hash dimensions per range is not yet supported", AppStatus.NOT_SUPPORTED)
 
 
@@ -244,7 +244,7 @@ def _not_empty(one: Range, rules: PartitionSchema) -> Range:
 def _in_order(ranges: list[Range], rules: PartitionSchema) -> list[Range]:
     ranges = sorted(ranges, key=_lower)
     for first, second in itertools.pairwise(ranges):
-        if _overlap(first, second):     # P1
+        if _overlap(first, second):     # A row must belong to only one range (P1).
             raise MasterRefusal(f"overlapping range partitions: first range partition: {_text(first, rules)}, "
                                 f"second range partition: {_text(second, rules)}")
     return ranges

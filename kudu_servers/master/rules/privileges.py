@@ -47,7 +47,7 @@ def needs_of(request: Message, table: Resource) -> Iterator[Need]:
         if request.HasField("new_table_owner") and request.new_table_owner != table.owner:
             yield from _needs_to_give_away(table)
         if request.new_extra_configs.get(VERSION_COLUMN) or any(map(_renames_column, request.alter_schema_steps)):
-            yield Action.SELECT, table      # N1
+            yield Action.SELECT, table      # Either change could reveal a column's values (N1).
 
 
 def _needs_to_give_away(table: Resource) -> Iterator[Need]:

@@ -184,7 +184,7 @@ class _Table:
             if tablet_id in unwanted or found[0].status.table_id in unwanted:
                 self._leave_out(found, "it was named in --leave_out")
             elif not _has_leader(found) and all(one.lacking_count and is_majority(one.lacking_count, one.voter_count)
-                                                for one in found):      # B7
+                                                for one in found):  # Only a deletion leaves not even a tombstone (B7).
                 self._leave_out(found, "its tablet was dropped, since most of its voters no longer know it")
         self._narrow()
 

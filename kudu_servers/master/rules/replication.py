@@ -124,7 +124,7 @@ def needs_another(replicas: Sequence[ReportedReplica], factor: int, facts: Facts
 def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
     """Return the server whose replica should be evicted now, or None."""
     replicas = [one._replace(health=Health.UNKNOWN) if one.health == Health.HEALTHY and one.server in facts.dead
-                else one for one in replicas]       # E4
+                else one for one in replicas]       # A replica on a dead server does not justify evicting another (E4).
     others = sorted((one for one in replicas if one.server != leader), key=_badness, reverse=True)
     for votes, may_go in ((False, _learner_may_go), (True, _voter_may_go)):
         worst = next((one for one in others if one.votes == votes), None)
@@ -147,16 +147,18 @@ def _learner_may_go(learner: ReportedReplica, rest: list[ReportedReplica], facto
 
 def _voter_may_go(voter: ReportedReplica, rest: list[ReportedReplica], factor: int, facts: Facts) -> bool:
     voters = [one for one in rest if one.votes]
-    if len(voters) >= factor:       # E1
+    if len(voters) >= factor:       # The replication factor is met without it (E1).
         if voter.health in _FAILED:
             return True
         return (_successor_count(voter, rest) if voter.is_leaving else _good_count(rest)) >= factor
     is_coming = any(not one.votes and one.promote and one.health not in _FAILED for one in rest)
     will_be_replaced = _can_commit([voter, *rest]) and \
         (is_coming or (facts.has_spare and voter.server not in facts.in_maintenance))
-    if voter.health != Health.FAILED_UNRECOVERABLE or will_be_replaced:     # E2
+    # Only an unrecoverable voter goes before its replacement (E2).
+    if voter.health != Health.FAILED_UNRECOVERABLE or will_be_replaced:
         return False
-    return is_majority(len(voters), factor) or voter.server in facts.dead or voter.server in facts.failed      # E4
+    # Only a failure that the master has seen itself takes a tablet below a majority (E4).
+    return is_majority(len(voters), factor) or voter.server in facts.dead or voter.server in facts.failed
 
 
 def _badness(one: ReportedReplica) -> tuple[bool, ...]:

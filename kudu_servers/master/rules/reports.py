@@ -72,7 +72,8 @@ def is_credible(known: Known, reporter: bytes, state: pb.ConsensusStatePB) -> bo
             config.ByteSize() > _PEER_BYTES_MAX * len(reported.members) or \
             not any(peer.member_type == peer.VOTER for peer in config.peers):
         return False
-    if reported.term == known.term and reported.leader and known.leader not in (b"", reported.leader):  # P2
+    # A term has only one leader (P2).
+    if reported.term == known.term and reported.leader and known.leader not in (b"", reported.leader):
         return False
     return reporter in known.members + reported.members
 
@@ -84,7 +85,7 @@ def learned(entry: pb.SysTabletsEntryPB, known: Known, reported: Known,
         return None
     # Tools that repair a cluster rewrite configurations and keep their index; a new leader's is the one in use.
     is_newer = (reported.config_index, reported.term if reported.leader else 0) > (known.config_index, known.term)
-    has_config = is_newer or not known.members      # P4
+    has_config = is_newer or not known.members      # A rebuilt catalog has tablets without members (P4).
     members = reported.members if has_config else known.members
     has_leader = reported.leader in members \
         and (reported.term > known.term or (reported.term == known.term and not known.leader))

@@ -74,7 +74,7 @@ class TServer:
         self.report_number: int | None = None       # the sequence number of its newest tablet report
         self.follows_addresses = False
         self.confirmed_term = self.confirmed_number = 0     # leader/addresses.py
-        self.is_displaced = False       # S2
+        self.is_displaced = False       # Another UUID has registered at its address (S2).
         self.lacks_space = False        # by its last heartbeat
         self.enforces_access: bool | None = None        # likewise; None if it does not say
         self.vitals: Vitals | None = None       # likewise; Kudu's tablet servers send none
@@ -202,7 +202,7 @@ class TServers:
 
     async def _check_successor(self, before: TServer, server: TServer, led_term: int | None) -> None:
         has_moved = set(before.addresses) != set(server.addresses)
-        if has_moved and not server.follows_addresses:      # S1
+        if has_moved and not server.follows_addresses:      # A Kudu server keeps its address (S1).
             raise CallRefused(f"Invalid argument: {before} is attempting to re-register with a different host/port: "
                               f"{quoted(server.registration)}")
         if before.instance != server.instance and (has_moved or not before.is_doubtful):
@@ -214,7 +214,8 @@ class TServers:
             if occupant is Occupant.RIVAL or (has_moved and (may_be_stalled or not before.is_doubtful)) or \
                     self.by_uuid.get(server.uuid) is not before:
                 raise CallRefused(f"Service unavailable: {before} has the same UUID, and may still be running")
-        if server.instance.instance_seqno < before.instance.instance_seqno and not before.is_doubtful:     # S3
+        # A lower number may come from a wrong clock, so it is rejected only while the other instance is alive (S3).
+        if server.instance.instance_seqno < before.instance.instance_seqno and not before.is_doubtful:
             raise CallRefused(f"Already present: a newer instance of {before} has already registered")
 
     async def occupant_of(self, address: tuple[str, int], server: TServer) -> Occupant:

@@ -221,7 +221,7 @@ class Scanners:
             self._memory.scan_ended(scanner.grant)
         if scanner.ahead is not None:
             scanner.ahead.cancel()
-        if scanner.scan is not None:        # S3
+        if scanner.scan is not None:        # Its last reader frees a store, which must not block the loop (S3).
             last_reference, scanner.scan = [scanner.scan], None
             self._workers.run(scanner.tablet.tablet_id, last_reference.clear)
 

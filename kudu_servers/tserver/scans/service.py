@@ -407,7 +407,8 @@ class ScanService:
         self._scanners.touch(scanner)
         if size_bytes >= _AHEAD_BYTES_MIN:
             self._note_large_scan()
-        if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:        # C3
+        # Prepare the next response while this one is sent (C3).
+        if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
             scanner.ahead.add_done_callback(lambda _: self._scanners.measure(scanner))
 

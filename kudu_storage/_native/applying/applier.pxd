@@ -100,7 +100,7 @@ cdef class Applier:
     # For writes with a COMMIT:
     cdef NamedStores named          # None: there are none
     cdef StorePlace** named_places  # in `stores`, by the place of a rowset in `named`; NULL: it has no row
-    cdef bint is_log_alone          # A8
+    cdef bint is_log_alone          # The rowsets are not at hand, so all rows are in the MemRowSet (A8).
     cdef object before_search       # called once before a row is sought in all stores, whose LiveRows it completes; or None
     cdef uint64_t marked_time       # of the latest write above `named.flushed_until` whose changes are marked as flushed; 0: none
     cdef RowKnowledge absent        # what is known of a key that is nowhere
@@ -114,7 +114,7 @@ cdef class Applier:
     cdef OperationCounts operations
     cdef readonly int64_t auto_counter      # the highest id of the auto-incrementing column that any write has shown
     cdef Trouble trouble            # of the last write that could not be applied
-    # A9:
+    # The rowsets to which a replay has written its earlier MemRowSets (A9).
     cdef RowStores spilled
     cdef KeysAhead spilled_ahead    # numbered as `ahead` is
     cdef int64_t spilled_number     # of the row in hand, in `spilled_ahead`; -1: it was not looked for

@@ -311,7 +311,7 @@ cdef class ColumnarEncoder:
         return 1 if low == 0 and self.count == 0 and left else low
 
     cdef bint _may_share(self, ColumnBlock block) except -1:
-        """L4."""
+        """Whether the block is mostly sent, so that a response may keep it alive (L4)."""
         cdef const BlockBuffers* buffers = block.buffers
         return self.shares and 2 * buffers.row_count >= buffers.row_capacity \
             and 2 * self._wire_bytes(buffers, 0, buffers.row_count) >= <size_t> block.cell_bytes

@@ -14,7 +14,7 @@ cdef extern from * nogil:
 
 cdef enum:
     WORD_BITS = 32
-    PAGE_WORDS = PAGE_ROWS + PAGE_ROWS // WORD_BITS     # T4
+    PAGE_WORDS = PAGE_ROWS + PAGE_ROWS // WORD_BITS     # A bit for each row says whether it has a change (T4).
     SHORT_CHAIN = 64                    # a read takes so many changes of a row without looking at them
     COLUMN_IDS_NOTED = 1024             # a change of a column with a higher id is always taken
 

@@ -119,7 +119,7 @@ cdef int64_t _leaves_below(ColumnCursor keys, uint64_t row) except -1 nogil:
 
 
 cdef int _exclude_keys(CandidateRows self, ColumnCursor keys, KeyIntervals intervals, ByteBuffer* target) except -1 nogil:
-    """C4."""
+    """Exclude the blocks of keys that the key index shows cannot match (C4)."""
     cdef int64_t leaf = max(0, _leaves_below(keys, self.first + 1) - 1), end = _leaves_below(keys, self.end), wanted
     cdef uint64_t leaf_rows = self.row_count // keys.reader.values.count + 1, first_row
     cdef const uint8_t* key

@@ -72,7 +72,7 @@ class Grant:
         return next((f"group {name!r}" for name, members in self.groups.items() if user in members), None)
 
     def implies(self, action: Action, *, is_own_or_free: bool) -> bool:
-        if action is Action.METADATA:       # P3
+        if action is Action.METADATA:       # CREATE does not reveal other users' tables (P3).
             return is_own_or_free or self.actions != {Action.CREATE}
         return action in self.actions or (Action.ALL in self.actions and action is not Action.DELEGATE_ADMIN)
 
@@ -122,7 +122,8 @@ class Privileges:
         possible = ((self._for_user | policy.for_owners if owns else self._for_user)
                     & policy.implying(action, is_own_or_free=owns or table.owner is None))
         if table.owner not in (None, self.user) and (final := name_after_restore(table.name)) != table.name:
-            possible &= policy.tables.matching(final or WILDCARD)       # P5
+            # The temporary name may match a grant for other tables (P5).
+            possible &= policy.tables.matching(final or WILDCARD)
         return possible and possible & policy.tables.matching(table.name)
 
     def grants_in(self, mask: int) -> Iterator[tuple[int, Grant, str]]:

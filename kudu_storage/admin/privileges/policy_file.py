@@ -78,7 +78,7 @@ def _grant(name: str, section: object, all_groups: Mapping[str, frozenset[str]])
     _check_known(groups, all_groups, f"{what} has the undefined group")
     _check_known(map(str.lower, words), tuple(Action), f"{what} has the unknown action")
     actions = frozenset(Action(word.lower()) for word in words)
-    if Action.SELECT in actions and not columns:        # F2
+    if Action.SELECT in actions and not columns:        # Otherwise a file that is cut off could grant more (F2).
         raise InvalidArgument(f"{what} has the action select, but no columns", advice='columns = ["*"] for all')
     if "columns" in fields and columns != [WILDCARD] and actions != {Action.SELECT}:
         raise InvalidArgument(f"{what} has columns, but only the action select can be limited to columns",

@@ -121,7 +121,7 @@ class _Layout:
     def _count(self, tablet: TabletLayout, server: str, change: int) -> None:
         for length in range(len(tablet.group) + 1):
             self.counts[tablet.group[:length]][server] += change
-        if server not in tablet.servers:        # B3
+        if server not in tablet.servers:        # The replicas that leave may not have freed their space yet (B3).
             self._room_bytes[server] -= change * tablet.size_bytes
         if tablet.is_movable:
             tablet_ids = self._movable[tablet.group, server][_cost(tablet, server)]

@@ -25,7 +25,7 @@ from kudu_storage.common.limits import MIB
 
 _SKEW_BYTES_MIN: Final = 4 * MIB    # between two servers; their logs alone make smaller differences
 _GAIN_BYTES_MIN: Final = MIB // 4   # between the two replicas of a swap
-_MARGIN: Final = 0.1                # S2
+_MARGIN: Final = 0.1                # A small change of the sizes must not reverse a swap (S2).
 _size_of = attrgetter("size_bytes")
 
 
@@ -142,7 +142,7 @@ class SwapPlanner:
                 partners[group, needed].append(tablet)
         excess_bytes = self._loads.excess_bytes(fuller, emptier)
         for larger, needed in self._offers(fuller, emptier) if partners else ():
-            if larger.size_bytes > self._room_bytes[emptier]:       # S3
+            if larger.size_bytes > self._room_bytes[emptier]:  # It moves first, so it cannot count on a deletion (S3).
                 return
             gain_bytes_min = max(_GAIN_BYTES_MIN, _MARGIN * larger.size_bytes, -self._usages[fuller].free_bytes)
             for group in _groups_of(larger):

@@ -127,7 +127,7 @@ class Majorities:
                       partial(self._replica_weakness, tablet), why_unchecked)
 
     def _unlisted_groups(self) -> Iterator[_Group]:
-        """M3."""
+        """Yield the new tablets that the master has not listed as started, which may have rows already (M3)."""
         def weakness(tablet_id: str, uuid: str) -> str | None:
             if why := self._server_weakness(uuid):
                 return why

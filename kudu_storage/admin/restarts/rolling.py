@@ -125,12 +125,13 @@ class RollingRestart:
         # New tablets may have waited for the previous server's maintenance to end. The survey gives them time to start.
         if obstacles() or any(table.unstarted_count for table in self._evidence.tables.values()):
             await self._examine_until(f"{target} to be safe to stop", obstacles)
-        async with self._undo_log.undoing():        # S3
+        async with self._undo_log.undoing():        # However the run ends, the server returns to service (S3).
             if target.kind == "tserver":
                 await self._withdraw(target, server)
             elif (leader := self._evidence.leader_master) is not None and leader.uuid == target.uuid:
                 await self._step_down(target, server)
-            await self._examine_until(f"{target} to be safe to stop", obstacles)     # S2
+            # A quiescing voter does not count, so two runs cannot stop two replicas of one tablet (S2).
+            await self._examine_until(f"{target} to be safe to stop", obstacles)
             before = (await server.status()).node_instance
             await restart(target)
             await self._until(f"{target} to restart", lambda: _against_restarted(server, before))
@@ -182,7 +183,7 @@ class RollingRestart:
 
 
 async def _against_restarted(server: SingleServer, before: pb.NodeInstancePB) -> list[str]:
-    """S1."""
+    """Return why the server does not count as restarted. The command's success proves nothing (S1)."""
     try:
         now = (await server.status()).node_instance
     except ClusterError as error:

@@ -150,7 +150,7 @@ class ChangeFeed:
     async def _begin(self) -> None:
         self._began_at = asyncio.get_running_loop().time()
         until = 0 if self.rounds.is_pinned else await self._pick_end()
-        layout = await self._look_up()      # F1
+        layout = await self._look_up()      # The end is picked first, so that no tablet is missed (F1).
         await self._require_no_lost_tablet(layout)
         await self._require_safe_diff_scans(layout)
         if (checked := await self._check(until, layout)) is None:
@@ -231,7 +231,7 @@ class ChangeFeed:
                 del reading.scans[0]
             else:
                 self.rounds.add_rows(block)
-        elif self.rounds.is_pinned and await self._was_altered():      # F2
+        elif self.rounds.is_pinned and await self._was_altered():    # Values may have come from the wrong column (F2).
             self._reading = None
         else:
             self.rounds.finish(round_)

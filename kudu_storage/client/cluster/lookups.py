@@ -98,7 +98,8 @@ class Lookup:
                 or (route := cluster.direct_route(self._table, keys.batch)) is None:
             return None
         tablet, server = route.tablet, route.server
-        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):      # cluster/tablet_scan.S5
+        # Only the server that has acknowledged our last write is sure to have it (cluster/tablet_scan.S5).
+        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):
             return None
         flags: tuple[int, ...] = _LEADER_FLAGS
         one_row = self._form.linearizable_row if self._is_linearizable else self._form.leaders_row

@@ -67,7 +67,7 @@ class MergedScan(TableScan):
         self._sources: list[_Source] = []       # for the first scans of `_reading`, which is the group
         self._merge: BlockMerge | None = None   # once each tablet of the group has a source
         self._group_size = 1
-        self._keeps_scanners = True             # M3
+        self._keeps_scanners = True             # False once a server is too busy for the group's open scanners (M3).
         self._last_merged: ColumnBlock | None = None
         self._last_handed_out: ColumnBlock | None = None
 

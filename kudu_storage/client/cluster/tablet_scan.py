@@ -303,7 +303,8 @@ class TabletScan:
                 self._columnar = False      # a server from before 1.12
             else:
                 raise self._cluster.refusal(error) from error
-        elif self._scanner and (next_ := after_call(error)) in (Next.AGAIN, Next.AUTHENTICATE):       # S4
+        elif self._scanner and (next_ := after_call(error)) in (Next.AGAIN, Next.AUTHENTICATE):
+            # The server has not executed the RPC, so the same scanner is asked again (S4).
             await self._cluster.after_failure(next_, error, self.tablet, server, self._table, deadline, what)
         else:
             await self._go_on_after(after_call(error), self._cluster.refusal(error), server, deadline, what)

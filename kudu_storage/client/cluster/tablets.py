@@ -151,7 +151,7 @@ class Locations:
 
     async def _list(self, table: TableInfo, deadline: Deadline) -> tuple[TableInfo, list[Tablet]]:
         tablets: dict[str, Tablet] = {}
-        while True:     # T6
+        while True:     # A range may be added or dropped between the RPCs (T6).
             earlier, tablets = tablets, {}
             async for response in location_pages(self._masters, table.id, deadline):
                 for tablet in _tablets_of(response, len(tablets)):

@@ -54,7 +54,7 @@ async def vanished_tablets(cluster: Cluster, table: TableInfo, earlier: Sequence
         return Vanished([], [])
     deadline = Deadline(timeout_s)
     found = await _ask(cluster, table, gone, seen_at, deadline)
-    while found.lost:       # V2
+    while found.lost:       # A deposed master does not know its successor's tablets (V2).
         leader = await _confirmed_leader(cluster, deadline)
         found = await _ask(cluster, table, gone, seen_at, deadline)
         if cluster.masters.known_leader is leader:
@@ -76,12 +76,14 @@ async def _ask(cluster: Cluster, table: TableInfo, tablet_ids: list[str], seen_a
             tablet_ids=[one.encode() for one in tablet_ids[first:first + _TABLETS_PER_RPC]])
         request.MergeFromString(pb.ForgottenTabletsPB(table_id=table.id.encode()).SerializeToString())
         response = await cluster.masters.call("GetTabletLocations", request, deadline)
-        reasons = {error.tablet_id.decode(): error.status.message.lower() for error in response.errors}      # V3
+        # Kudu has no codes for the reasons, only words (V3).
+        reasons = {error.tablet_id.decode(): error.status.message.lower() for error in response.errors}
         found.replaced.extend(one for one, reason in reasons.items() if "replaced by" in reason)
         if unknown := [one for one, reason in reasons.items() if reason.startswith("unknown tablet")]:
             forgotten = pb.ForgottenTabletsPB.FromString(response.SerializeToString())
             if (forgotten.deleted_before < seen_s if forgotten.HasField("deleted_before")
-                    else await _is_within_reserve(cluster, seen_s, deadline)):      # V1
+                    else await _is_within_reserve(cluster, seen_s, deadline)):
+                # The master cannot have forgotten them, so they are lost (V1).
                 found.lost.extend(unknown)
     return found
 

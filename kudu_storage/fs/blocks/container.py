@@ -67,7 +67,7 @@ class Container:
     id_max_extent: Extent | None = None
     timestamp_us_max: int = 0
     corruption: KuduStorageError | None = None  # why not all of its records are known (C7)
-    may_lack_records: bool = False  # C9
+    may_lack_records: bool = False  # Bytes that no record covers may be a needed block (C9).
     has_torn_tail: bool = False     # bytes follow `metadata_end`, and are cut before the next append
     reserved: bool = False          # a writer is at work behind next_offset; guarded by the manager's lock
     is_retired: bool = False        # it accepts no more blocks (C8)
@@ -226,7 +226,7 @@ class Container:
         undone.
         """
         if to_append and self._records_cipher is None and self.directory.key is not None:
-            self.compact(self.timestamp_us_max)     # C8
+            self.compact(self.timestamp_us_max)     # An encrypted file is appended to only under a new key (C8).
         self._sync_name()
         fd = self._classified(self.disk.open, self.metadata_path, os.O_RDWR)
         try:

@@ -231,7 +231,8 @@ class LogBlockManager(BlockStore):
         for part in loaded:
             merge(manager.report, part, options)
         is_incomplete = len(loaded) < directories.count or bool(manager.corrupt_containers())
-        lacks_records = needed is None or any(block_id not in manager._blocks for block_id in needed)       # L7
+        # If a needed block is missing, any metadata file may have lost its end (L7).
+        lacks_records = needed is None or any(block_id not in manager._blocks for block_id in needed)
         for _, container in found:
             container.may_lack_records = lacks_records
         if is_incomplete or lacks_records:

@@ -229,7 +229,7 @@ def _key_in(instance_file: str) -> DirectoryKey | None:
     except (Unsupported, MissingKey):
         raise
     except (FileNotFoundError, KuduStorageError):
-        return _unlocked.get(resolved)     # Y3
+        return _unlocked.get(resolved)     # An unlocked directory stays encrypted (Y3).
     if wrapped is None:
         _unlocked.pop(resolved, None)
         return None

@@ -115,7 +115,7 @@ class Way(enum.IntEnum):
     REFILL = 1          # It votes by `log_end` until a leader has refilled it.
     READMIT = 2         # The extent of the loss is unknown. It keeps its vote, but acknowledges nothing by itself.
     START_OVER = 3      # It has forgotten its votes too.
-    REFUSE = 4          # V6
+    REFUSE = 4          # It is the only voter, so no leader could refill it (V6).
 
 
 class ReplicaVerdict(NamedTuple):
@@ -141,7 +141,8 @@ def _with_peers(files: ReplicaFiles) -> ReplicaVerdict:
         return ReplicaVerdict(Way.REFILL if is_bounded else Way.READMIT, (kinds.SEGMENT, kinds.SNAPSHOT))
     if files.log is State.CORRUPT:
         return ReplicaVerdict(Way.READMIT if end is None else Way.REFILL, (kinds.SEGMENT,))
-    has_had_operations = files.config_index > 0 or files.snapshot is State.INTACT       # V4
+    # Only an operation leads to a later config or a snapshot (V4).
+    has_had_operations = files.config_index > 0 or files.snapshot is State.INTACT
     is_lost = files.log is not State.INTACT and (has_had_operations or (files.log is State.MISSING and files.term > 0))
     return ReplicaVerdict(Way.READMIT if is_lost and files.is_admitted and not files.has_vote_floor else Way.START)
 

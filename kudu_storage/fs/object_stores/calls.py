@@ -85,7 +85,7 @@ class Calls:
 
     def run(self, function: Callable[[], _Result], limit_s: float | None = None) -> _Result:
         """Return the function's result. Raises its exception, or TimeoutError."""
-        for earlier in list(self._given_up):        # Q2
+        for earlier in list(self._given_up):        # A call that was given up must not be overtaken (Q2).
             self._wait(earlier)
             self._given_up.discard(earlier)
         call = _Call(partial(self._noting_silence, function), limit_s or self._limit_s)

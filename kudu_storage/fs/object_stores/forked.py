@@ -114,7 +114,7 @@ def _abandon_parent() -> None:
 
 
 def _skip_shutdown_in_child(parent_pid: int) -> None:
-    """B4."""
+    """Keep a child from shutting down its parent's AWS SDK, which would join threads that it lacks (B4)."""
     if os.getpid() != parent_pid:
         notice_fork()       # for a fork without Python's hooks
         atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)

@@ -189,7 +189,7 @@ class RemotePath:
         if self._store.address.is_s3:
             try:
                 return self._look_up(size)
-            except DiskError:       # M3
+            except DiskError:       # Keys for one prefix may not be allowed the lookup (M3).
                 if self._store.calls.is_silent:
                     raise
         info = self._info()
@@ -202,7 +202,7 @@ class RemotePath:
             if self._store.calls.is_silent:
                 raise
             try:
-                return self._info_from_listings()       # M3
+                return self._info_from_listings()       # A listing stands in for the lookup (M3).
             except DiskError:
                 raise error from None
 

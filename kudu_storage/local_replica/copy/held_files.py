@@ -106,7 +106,7 @@ class _VerifiedSegment(_SegmentFile):
     def read(self, offset: int = 0, size: int | None = None) -> bytes:
         data = super().read(offset, size)
         if not self._is_verified:
-            with suppress(NotFound):        # H2
+            with suppress(NotFound):        # Log GC may have removed the segment, which stays readable (H2).
                 verify_written(self.path, self._end_offset)
             self._is_verified = True
         return data

@@ -85,7 +85,7 @@ class KeptLog:
         with self._lock:
             with self.rows.applying:
                 wanted = self.rows.wanted_anchors()
-            wanted[IN_FLIGHT_OWNER] -= 1        # K2
+            wanted[IN_FLIGHT_OWNER] -= 1        # The next start learns its term from the last applied operation (K2).
             if self.peers_need <= wanted[IN_FLIGHT_OWNER]:
                 wanted[PEERS_OWNER] = max(self.peers_need, self._oldest_for_peers())
             for owner, index in wanted.items():

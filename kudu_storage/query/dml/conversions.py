@@ -88,7 +88,7 @@ class Converter:
                 return values.cast(target)
             case "text", _:
                 return self._of_texts(values.cast(self._arrow.large_string()), column)
-            case "decimal", "real":     # C1
+            case "decimal", "real":     # To DuckDB, `3.14159265` is a DECIMAL (C1).
                 return self._of_texts(values.cast(self._arrow.large_string()), column)
             case "integer" | "real", "real":
                 rounded = values.cast(target, safe=False)
@@ -121,7 +121,7 @@ class Converter:
                 is_doubtful = self._compute.match_substring_regex(values.cast("string"), _MORE_THAN_15_DIGITS) \
                     if column.type.is_decimal else \
                     self._compute.greater(self._compute.abs(values.cast("double")), _EXACT_INTEGER_MAX)
-                self._refuse(is_doubtful, values, column, _ROUNDS)      # C2
+                self._refuse(is_doubtful, values, column, _ROUNDS)  # DuckDB may have rounded a literal to make it (C2).
                 layout = {4: "f", 8: "g"}[width]
             case "decimal":
                 layout = f"d:{kind.precision},{kind.scale},{8 * width}"

@@ -57,7 +57,7 @@ def _of_change(change: Change, schema: Schema) -> RowQuery:
         if column.is_key:
             raise InvalidArgument(f"cannot update {column.name!r}, because it is part of the primary key",
                                   advice="insert the rows under their new keys, and delete the old ones")
-        if column.immutable:        # table/row_changes.C3
+        if column.immutable:        # UPDATE_IGNORE would ignore the change (table/row_changes.C3).
             raise InvalidArgument(f"cannot update the immutable column {column.name!r}")
     keys = [f"{quote(change.alias)}.{quote(name)}" for name in column_names(schema)[:schema.key_column_count]]
     values = [_or_default(value, column) for (_, value), column in zip(change.assignments, changed, strict=True)]

@@ -317,7 +317,7 @@ cdef class Serving(Side):
 
     cdef int transmit(self, list buffers, Py_ssize_t size) except -1:
         if self.state is CLOSED or self.link is None:
-            return 0    # rpc/services.S2
+            return 0    # The peer has disconnected (rpc/services.S2).
         cdef Outgoing out = Outgoing.__new__(Outgoing)
         out.buffers, out.size_bytes = buffers, size
         # Follow-ups apply the batches of many tablets. Their responses leave in one run afterwards (follow_ups.U3).

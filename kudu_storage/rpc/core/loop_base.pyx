@@ -202,7 +202,7 @@ cdef class LoopBase:
             set_asyncgen_hooks(first_iteration, finalizer)
 
     cdef int iterate(self) except -1:
-        Py_MakePendingCalls()       # E4
+        Py_MakePendingCalls()       # Signal handlers must run before the loop waits (E4).
         cdef int wait_ms = self.wait_ms()
         if self._poll is None:
             self.epoll(wait_ms)

@@ -586,7 +586,7 @@ class Maintenance:
                 self._running.append(me)
             try:
                 self.require_usable()
-                set_thread_caching(False)       # F7
+                set_thread_caching(False)       # A step reads its inputs once, and would evict what others need (F7).
                 yield
             finally:
                 set_thread_caching(True)
@@ -639,7 +639,7 @@ class Maintenance:
             yield new_blocks
         except BaseException as error:
             failure = self._metadata.failed
-            if failure is not None:             # F2
+            if failure is not None:             # A power loss could leave either superblock (F2).
                 self._rows.fail(f"writing the superblock failed, so it is unknown which version is on disk: {failure}")
                 raise
             self._rows.swap(lambda view: replace(view, outputs=without(view.outputs)))

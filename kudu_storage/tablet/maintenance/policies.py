@@ -240,7 +240,8 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scan
     if facts.compaction_disabled:
         return
     changed = [deltas for deltas in facts.deltas if deltas.redos]
-    ripe = (d for d in changed if d.memory_max_timestamp is None or len(d.redos) >= CHANGING_REDO_FILES_MIN)     # P5
+    # A rowset with changes in memory will get another REDO file, so it waits for more of them (P5).
+    ripe = (d for d in changed if d.memory_max_timestamp is None or len(d.redos) >= CHANGING_REDO_FILES_MIN)
     minor = worst_deltas((d for d in ripe if withheld.takes("minor_delta", d.rowset_id)), "minor")
     if minor is not None:
         yield _option(facts, "minor_delta", rowsets_text([minor.rowset_id]), rowset_ids=[minor.rowset_id],

@@ -21,7 +21,7 @@ class RunningAction:
     action: Action
     started: float
     thread: int
-    can_pause: bool = False         # scheduler.S12
+    can_pause: bool = False         # A merge that could have waited pauses for scans (scheduler.S12).
     plan: Plan | None = None
 
 

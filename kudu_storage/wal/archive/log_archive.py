@@ -411,7 +411,8 @@ class LogArchive(ArchivePort):
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
         store, record = self._open_store(), self._recorder.read()
-        if not is_recorded(store, self.options.name, record, min(sizes), self._directory.path):     # A6
+        # It raises if the recorded location lacks the archive, which may be unmounted (A6).
+        if not is_recorded(store, self.options.name, record, min(sizes), self._directory.path):
             _log.warning("log %s: it archives to %s from now on, and no longer to %s", self._directory.path,
                          self.options.name, record.location)
             with self._recorder.lock:

@@ -100,7 +100,7 @@ class Claim:
         return None if size is None else self._store.read(posixpath.join(timeline, OWNER), 0, size)
 
     def _is_new_copy(self, timeline: str) -> bool:
-        """O3."""
+        """Whether this log is a restored backup that has archived nothing yet, and so gets no old timeline (O3)."""
         end = recorded_end(Path(self._directory))
         return end is not None and all((segment_sequence(name) or 0) <= end.sequence
                                        for name in self._store.names(timeline))

@@ -88,7 +88,7 @@ class FillPlan:
             last.items.append(Hole())
 
     def _find_headers(self) -> None:
-        """F3."""
+        """Give each segment that has lost its header that of another one with the same schema (F3)."""
         changes = list(itertools.accumulate((any(one.alters_schema() for one in draft.operations())
                                              for draft in self.drafts), initial=0))
         models = {count: draft.model for count, draft in zip(changes, self.drafts, strict=False) if draft.model}
@@ -103,7 +103,7 @@ class FillPlan:
                 return
 
     def _settle_commits(self, flushed_until: Callable[[], int | None]) -> None:
-        """F2."""
+        """Settle lost COMMITs. Applying their writes again is right only if those are not flushed (F2)."""
         history, runs = self.history(), [run for draft in self.drafts for run in draft.runs]
         if not history or not any(run.summary.has_rows for run in (*runs, *(one.run for one in history.ranges))):
             return

@@ -180,7 +180,7 @@ def _borrow(own: Segment | None, versions: list[Segment], at: int) -> Run | None
 
 
 def _confirm_tail(draft: Draft, later: _Later, known_index: int | None) -> None:
-    """S3."""
+    """Keep a borrowed tail only as far as it is confirmed, because this log may have been truncated (S3)."""
     own, runs = draft.own, draft.runs
     tail = runs[max((place + 1 for place, run in enumerate(runs) if not run.is_borrowed), default=0):]
     if not tail or (draft.writer is not None and draft.writer.id == later.writer_id):

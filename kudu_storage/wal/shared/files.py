@@ -166,7 +166,7 @@ class SharedFiles:
                     self.positions.record()
 
     def _begin(self) -> None:
-        """J1."""
+        """Recover the log as the first process, which can trust nothing in the lock file (J1)."""
         opening, options = self._opening, self._opening.options
         if not is_locked(self.directory.lock.fd, Lock.PRESENCE):
             if self._has_unrecorded_gc():

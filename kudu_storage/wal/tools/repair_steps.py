@@ -191,7 +191,8 @@ class LogRepair:
         if kept is not None:
             self._announce(kept, disk)
             _remove(directory, disk, kinds.INDEX)
-        for path in sorted({*going, *new}, reverse=True):       # I2
+        # The oldest hole closes last, so a killed repair leaves a log that is refused (I2).
+        for path in sorted({*going, *new}, reverse=True):
             if path in new:
                 disk.rename(new[path], path)
             else:

@@ -73,7 +73,7 @@ class History:
         return [branch for branch in left if branch not in dropped] or self.branches
 
     def _not_ended(self, time: float) -> list[Branch]:
-        """F1."""
+        """Return the branches that no recorded fact has ended by that time (F1)."""
         dropped = set()
         for count, older in enumerate(self.branches, 1):
             later = self.branches[count:]
@@ -82,7 +82,7 @@ class History:
         return [branch for branch in self.branches if branch not in dropped and not self._is_abandoned(branch, time)]
 
     def _is_abandoned(self, branch: Branch, time: float) -> bool:
-        """F1."""
+        """Whether the user has chosen another branch in its place by that time (F1)."""
         own = branch.timeline.choice
         return any(branch.last <= choice.abandoned.get(branch.name, -1) and (own is None or own.serial < choice.serial)
                    and time > self._took_over_at(chosen, choice, branch)
@@ -189,7 +189,7 @@ class History:
         return self._checked_end(best, routes, until)
 
     def _checked_end(self, route: Route, routes: list[Route], until: int | None) -> Route:
-        """F4."""
+        """Doubt the route's end if a newer branch may be the same log after a gap or a truncation (F4)."""
         own = route.branch
         for other in routes[routes.index(route) + 1:]:
             newer = other.branch
@@ -215,7 +215,7 @@ class History:
                                   [own, newer])
 
     def _before_truncation(self, route: Route, until: int | None) -> Route | None:
-        """F5."""
+        """Return the route from before a truncation, while the new timeline lacks operations that were kept (F5)."""
         own = route.branch
         for older in reversed(self.branches[:self.branches.index(own)] if route.is_cut else []):
             if (cut := own.truncation_of(older)) is None:

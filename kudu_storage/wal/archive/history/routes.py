@@ -146,7 +146,7 @@ def _ends_earlier(branch: Branch, start: LogEnd) -> bool:
 
 
 def _rewritten(branch: Branch, start: LogEnd, until: int | None) -> Route | None:
-    """branches.H2."""
+    """Return the route through a log that a starting Kudu server has rewritten under new numbers (branches.H2)."""
     route, overlap = Route(branch, start, Fit.CONTINUES), branch.find(start.last.index)
     # The backup's timestamp may be that of an earlier COMMIT_WAIT write. In a copy, it more likely is another write's.
     is_copy = "" != start.directory_id != branch.timeline.directory_id != ""

@@ -173,7 +173,7 @@ class _Walk:
         return path
 
     def _is_unusable_duplicate(self, timeline: StoredTimeline, sequence: int) -> bool:
-        """V5."""
+        """Whether the archive cannot read a segment that the backup has whole, as after a key rotation (V5)."""
         own = self._before
         if own is None or own.sequence != sequence or not own.closed or self._is_opened:
             return False
