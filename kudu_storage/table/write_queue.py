@@ -85,7 +85,7 @@ class _Turn:
     def fill(self, rows: ArrowRows, batch: RowBatch, *limits: int) -> bool:
         if self.has_filled and not self.ended.done():
             with contextlib.suppress(RuntimeError):     # The loop is closed.
-                self.queue.loop.call_soon_threadsafe(self.leave)        # F5
+                self.queue.loop.call_soon_threadsafe(self.leave)        # A stream's turn is for one batch (F5).
         self.rows, self.reading_since, self.has_filled = rows, time.monotonic(), True
         try:
             return self in self.queue._streams and rows.fill(batch, *limits)
@@ -95,7 +95,7 @@ class _Turn:
     def end_stream(self) -> None:
         ended = self.queue._streams.pop(self)
         if (rows := self.rows) is not None:
-            rows.stop()     # F6
+            rows.stop()     # A cancelled stream asks its source for nothing more (F6).
         if not self.queue.loop.is_closed():
             ended.set_result(None)
 
@@ -317,7 +317,7 @@ class WriteQueue:
     async def _await_turn(self, turn: _Turn) -> None:
         reading_s = 0 if (since := turn.reading_since) is None else time.monotonic() - since
         if reading_s >= SOURCE_PATIENCE_S:
-            turn.leave()        # F5
+            turn.leave()        # The source may be waiting for a later write (F5).
         else:
             await asyncio.wait(turn.futures, timeout=SOURCE_PATIENCE_S - reading_s)
 

@@ -3,7 +3,7 @@
 A bare label stands only in the module that defines it: a .py file, or the .pyx, .pxd and .pyi of one name. Anywhere
 else it follows the name of its module or docs page, with as many directories as make that name unique: sole_leader.T4,
 wal/core.K3, internals/tablet.C2. The rules of Raft and of the log are the whole project's: they are cited bare, and
-their letters are theirs alone.
+their letters are theirs alone. A comment gives its reason in words, and then the label.
 """
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from tidy.sources import ROOT, SOURCES_AND_STUBS
+from tidy.sources import ROOT, SOURCES_AND_STUBS, name_of
+from tidy.test_words import COMMENT_OR_STRING
 
 LABEL = r"[A-Z]\d{1,2}"
 # At the beginning of a line with its text in the fifth column or behind two spaces, or in a table's first cell.
@@ -93,3 +94,21 @@ def test_a_label_with_a_module_leads_to_one_definition() -> None:
 def test_a_name_must_be_whole_and_unique_and_define_the_label(name: str, label: str, is_right: bool) -> None:
     labels = {"a/wal/core": {"K3"}, "b/raft/core": set(), "docs/raft": {"R1", "K1"}}
     assert (fault_of(name, label, labels) is None) == is_right
+
+
+def bare_labels_of(source: str) -> list[str]:
+    """The comments and docstrings that cite labels and say nothing else."""
+    citation = rf"(?:[a-z_][\w/-]*\.)?{LABEL}\b"
+    return [prose for found in COMMENT_OR_STRING.finditer(source) if (prose := found["prose"])
+            and re.search(citation, prose)
+            and set(re.findall(r"\w+", re.sub(citation, "", prose).lower())) <= {"and", "by", "for", "see", "to"}]
+
+
+def test_no_comment_is_only_a_label() -> None:
+    wrong = [f"{name_of(path)}: {prose}" for path in SOURCES_AND_STUBS for prose in bare_labels_of(path.read_text())]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_a_label_without_a_reason_is_found() -> None:
+    source = '''"""F1."""\na = "F2"  # See wal/core.K3 and F4\nb = 1  # The peer has disconnected (F5).\n# --\n'''
+    assert bare_labels_of(source) == ['"""F1."""', "# See wal/core.K3 and F4"]

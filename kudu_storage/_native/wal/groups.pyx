@@ -51,7 +51,7 @@ cdef int sync_segment(LogCore* core) noexcept nogil:
             note_failure(core.sharing.page, core.sharing.tail.failure_count, -status)
         is_trusted = kudu_load(&core.sharing.page.failure_count) == core.sharing.tail.failure_count
     if status == 0 and core.lock_inode and is_unlinked(core):
-        status = -ESTALE            # wal/core.K8
+        status = -ESTALE            # The directory was deleted or replaced (wal/core.K8).
     if status == 0:
         core.unsynced_since_us = 0
         # With durability "os", the earlier segments and this one's name may still be lost.
@@ -138,7 +138,7 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
     cdef int64_t header = header_bytes(core, sequence), allocated = header, zeroed = 0
     cdef int status = 0, fd
     if not is_own_directory(core):
-        return -ESTALE              # wal/core.K8
+        return -ESTALE              # Another log may have taken the directory's place (wal/core.K8).
     attach_manifest(core)
     note_begun(core, sequence)
     fd = ahead_take(core, sequence, &allocated, &zeroed)

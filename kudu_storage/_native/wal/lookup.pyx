@@ -241,7 +241,7 @@ cdef class LogLookup:
                 extent.last, extent.end_offset = max(extent.last, core.written_index), core.seen_offset
             pthread_mutex_unlock(&core.mutex)
             if not is_current:
-                _forget_extent(extent)      # L6
+                _forget_extent(extent)      # Its segment was closed, and must be opened as such (L6).
                 return None
         return extent if index <= extent.last else None
 

@@ -106,7 +106,7 @@ cdef void _give_tail(LogCore* core, int64_t former_position) noexcept nogil:
     cdef bint has_rolled = core.fd < 0 or core.sequence != tail.sequence or tail.file_id == 0
     if has_rolled:
         if core.durability != DURABILITY_OS:
-            raise_synced(own.page, former_position)         # S3
+            raise_synced(own.page, former_position)         # A segment is synced before the next one is published (S3).
         own.file_id = tail.file_id = 0 if core.fd < 0 else own.page.published
         own.opened_position = former_position
     tail.sequence, tail.offset, tail.allocated, tail.zeroed = core.sequence, core.offset, core.allocated, core.zeroed
@@ -359,13 +359,14 @@ cdef int sync_shared(LogCore* core) noexcept nogil:
         seen = load_acquire(&page.acknowledged)
         synced = kudu_load(&page.synced)
         fence()
-        if kudu_load(&page.failure_count) != own.tail.failure_count:        # S2
+        if kudu_load(&page.failure_count) != own.tail.failure_count:        # A sync has failed since the write (S2).
             status = -<int> kudu_load(&page.failure_errno) or -EIO
             break
         if synced >= own.position:
             break
         lease, now_us = kudu_load(&page.lease), monotonic_us()
-        if not lease and synced >= own.opened_position and own.tail.groups < kudu_load(&page.expected_groups):      # S4
+        # Wait briefly for the other writers, so that one sync serves all (S4).
+        if not lease and synced >= own.opened_position and own.tail.groups < kudu_load(&page.expected_groups):
             gather_until_us = gather_until_us or now_us + min(kudu_load(&page.sync_us) // 2, <int64_t> GATHER_US_MAX)
             if now_us < gather_until_us:
                 wait_for_event(&page.acknowledged, seen, EVERY_WAITER, gather_until_us)

@@ -89,7 +89,7 @@ class _TabletRepair:
             is_own = is_embedded(self._roots.wal_root)      # A server cleans up after itself.
             return [self._setting_aside("which an interrupted creation or repair has left")] * is_own
         steps = self._log_steps() or self._row_steps(reads_blocks)
-        if steps and not self._is_sole():       # T1
+        if steps and not self._is_sole():       # A replica with peers could forget a vote (T1).
             raise Unsupported(f"{self._name} needs a repair, but it may have peers", path=str(self._roots.wal_root),
                               advice="start its server, so that it is copied from a peer; `kudu-storage cluster "
                                      "doctor` says what to do if no peer has it")
@@ -232,7 +232,7 @@ class _TabletRepair:
         return self._files.tablet_id if self._superblock is None else self._superblock.table_id
 
     def _twin_exists(self) -> bool:
-        """T3."""
+        """Whether a repair that was killed has already rebuilt this table as a new tablet (T3)."""
         return any(other is not None and other.is_ready and other.table_id == self._table_id()
                    and not (other.partition.hash_buckets or other.partition.start or other.partition.end)
                    for other in self._others().values())

@@ -67,7 +67,7 @@ class DescendingScan:
             rowsets = [one for one in rowsets if upper is None or one.min_key < upper]
             cut = self._cut(rowsets, lower, upper, step)
             window = yield from self._read(plan._replace(rowsets=rowsets, lower=cut or None, upper=upper), step > 1)
-            if window is None:      # D3
+            if window is None:      # It was too large to hold in memory (D3).
                 step, steady_count = max(1, step // _STEP_FACTOR), _STEADY_WINDOWS
                 continue
             if steady_count:

@@ -62,7 +62,8 @@ class RankedScan:
     def blocks(self) -> Iterator[ColumnBlock]:
         plan = self._plan
         for ranking in self._rankings:
-            match key_direction(plan.schema, plan.predicates, ranking):     # K1
+            # A ranking in key order is an ordered scan with a limit (K1).
+            match key_direction(plan.schema, plan.predicates, ranking):
                 case "ascending":
                     yield from plan.scan(ordered=True, limit=ranking.limit)
                 case "descending":
@@ -76,8 +77,9 @@ class RankedScan:
         first, plan, read = ranking.order[0], self._plan, self.schema
         column = plan.schema.columns[plan.schema.names.index(first.name)]
         is_nan_first = first.descending and column.type.name in _REAL_LAYOUTS
+        # No predicate selects NaN, so a rowset that may hold it is read without a bound (K3).
         bounded_ids = {one.id for one in plan.rowsets
-                       if not (is_nan_first and _may_hold_nan(one, column, plan.snapshot))}       # K3
+                       if not (is_nan_first and _may_hold_nan(one, column, plan.snapshot))}
         if bounded_ids or not is_nan_first:
             plan, read = self._keyed, self._keyed_schema
         best = BestRows(read, self.schema, [(read.names.index(name), down) for name, down in ranking.order],
@@ -90,10 +92,11 @@ class RankedScan:
             store, work = stores.pop(), 0
             is_bounded = store.rowsets[0].id in bounded_ids if store.rowsets else not is_nan_first
             bound = _bound(column, ranking, best) if is_bounded else ()
-            if store.rowsets and _rules_out(bound, column, extremes.get(store.rowsets[0])):     # K5
+            # Enough rows precede the best that this rowset can have (K5).
+            if store.rowsets and _rules_out(bound, column, extremes.get(store.rowsets[0])):
                 continue
             is_filling = is_bounded and best.last_cells() is None
-            is_from_end = is_filling and first.descending       # K4
+            is_from_end = is_filling and first.descending       # Many columns grow with the key (K4).
             bounded = store._replace(predicates=(*plan.predicates, *bound))
             for block in (DescendingScan(bounded) if is_from_end
                           else bounded.scan(ordered=True, batch_rows=_REPLAN_ROWS if is_filling else None)):
@@ -127,7 +130,7 @@ def _extremes(plan: ScanPlan, column: ColumnSchema, descending: bool) -> dict[Di
 
 def _with_extreme(plan: ScanPlan, column: ColumnSchema, rowset: DiskRowSet, extreme: bytes,
                   best: BestRows) -> Iterator[ColumnBlock]:
-    """K6."""
+    """Yield one row that has the rowset's extreme, if any is left, which spares reading the others (K6)."""
     store = plan._replace(rowsets=[rowset], memory=(),
                           predicates=(*plan.predicates, Predicate(column.name, "eq", (extreme,))))
     for block in store.scan(limit=1, batch_rows=None if plan.predicates else ZONE_ROWS):

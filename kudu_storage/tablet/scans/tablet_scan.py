@@ -347,7 +347,8 @@ class TabletScan:
         read, kept = shape.read.schema, shape.kept
         tests = _tests(read, keys.rest)
         self._late: BlockFilter | None = None
-        if self._merged and since is not None and tests is not None:      # N1
+        # A live row may supersede another store's deleted one, so predicates follow the merge (N1).
+        if self._merged and since is not None and tests is not None:
             self._late = BlockFilter(read if deleted_column is None else with_deleted_column(read, deleted_column),
                                      self.schema, tests,
                                      [*range(self._columns), *([len(read)] if deleted_column is not None else [])])

@@ -234,7 +234,8 @@ class Session(NewOperations[WriteOperation]):
             self._raise_failure()
             self._seal()
         while True:
-            with contextlib.suppress(RequestWithdrawn), self._noting_failure():     # N5
+            # A withdrawn batch is unsent again (N5).
+            with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 await self._write_sealed_async()
                 break
         with uninterrupted:
@@ -441,7 +442,8 @@ class Session(NewOperations[WriteOperation]):
 
     def _write_sealed(self, timeout: float | None) -> None:
         while True:
-            with contextlib.suppress(RequestWithdrawn), self._noting_failure():     # N5
+            # A withdrawn batch is unsent again (N5).
+            with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 self._send(timeout)
                 return self._complete_all(timeout)
 
