@@ -135,7 +135,7 @@ class _Plan:
         if [source] == self.service.current:
             for earlier, _ in list(self.service.line_of(source))[1:]:
                 usable += [one for one in earlier.records[::-1] if not usable or one.number < usable[-1].number]
-        usable = [record for record in usable if record in self.service.counted]
+        usable = [record for record in usable if record in self.service.counted_records]
         while count := self._retention.kept_count([to_micros(record.started) / 1e6 for record in usable]):
             troubles = {record: trouble for record in usable[:count] if (trouble := self._trouble(record))}
             if not troubles:
@@ -187,7 +187,7 @@ class _Deletion:
             for path in (*(home / CHOICES / name for name in plan.outdated),
                          *(self._repository.notice_for(source.directory_id) for source in plan.retired)):
                 self._repository.delete(path)
-        shown = {*plan.service.corrupt, *(record.id for record in plan.service.counted)}
+        shown = {*plan.service.corrupt, *(record.id for record in plan.service.counted_records)}
         return ExpiryReport(plan.service.name, tuple(sorted(shown & {record.id for record in plan.kept})),
                             tuple(sorted(shown & {*plan.deleted})), count, tuple(plan.problems))
 

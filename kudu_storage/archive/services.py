@@ -54,7 +54,7 @@ class Service:
         return is_unclaimed(self.records, self.recorded.values())
 
     @cached_property
-    def counted(self) -> list[Record]:
+    def counted_records(self) -> list[Record]:
         """The backups that a retention policy counts. The automatic ones must not displace those that were asked for.
         """
         has_option = any(one.is_final for one in self.recorded.values())
