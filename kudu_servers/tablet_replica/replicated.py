@@ -51,6 +51,7 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.former_names import logger_name
 from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.process.tracebacks import drop_tracebacks
+from kudu_storage.tablet.stores.schema_caches import clear_schema_caches
 
 _log = logging.getLogger(logger_name(__name__))
 # How often a waiting reader requests safe time again: its timestamp may have been ahead of the leader's clock.
@@ -193,6 +194,7 @@ class ReplicatedTablet:
         self._shared.log_caches.empty(self.store.log)
         self._read_gate.check_tail()
         await in_thread(self.store.close)
+        clear_schema_caches()
         for error in (self.failure, self.store.metadata.failed):
             drop_tracebacks(error)
         return self.member.last_op_id(False)

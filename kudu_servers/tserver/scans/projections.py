@@ -6,7 +6,6 @@ steps cache their results. The rules are those of Kudu's common/wire_protocol.cc
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
@@ -16,6 +15,7 @@ from kudu_storage.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 from kudu_storage.tablet.scans.served_scan import DELETED, ScanColumns
+from kudu_storage.tablet.stores.schema_caches import schema_cache
 
 IS_DELETED: Final = 18      # kudu.DataType of the virtual column
 _BOOL: Final = types.BY_NAME["BOOL"]
@@ -136,5 +136,5 @@ def _constant_column(number: int, value: bool) -> ColumnSchema:
     return ColumnSchema(f"{DELETED} {number}", _BOOL, id=COLUMN_ID_MAX - number, read_default=bytes([value]))
 
 
-_remembered_columns = lru_cache(_REMEMBERED_COUNT_MAX // 4)(AskedColumns)
-_remembered_projection = lru_cache(_REMEMBERED_COUNT_MAX)(_projection)
+_remembered_columns = schema_cache(_REMEMBERED_COUNT_MAX // 4)(AskedColumns)
+_remembered_projection = schema_cache(_REMEMBERED_COUNT_MAX)(_projection)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
@@ -45,6 +45,7 @@ from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
 from kudu_storage.tablet.scans.served_scan import ScanBatch, ShortScans
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar
+from kudu_storage.tablet.stores.schema_caches import schema_cache
 
 # A larger request is checked by a worker: its lists may have a million values.
 _SMALL_REQUEST_BYTES: Final = 8 * KIB
@@ -99,7 +100,7 @@ class ScanService:
         self._memory = memory
         self._note_large_scan = note_large_scan
         self._scanners = Scanners(options, memory)
-        remember = lru_cache(_REMEMBERED_MAX)
+        remember = schema_cache(_REMEMBERED_MAX)
         self._short = ShortScans(self._loop, running=running, timestamp=clock.timestamp,
                                  bytes_at_once=self._bytes_at_once, settings_of=remember(settings_of),
                                  plan_of=remember(plan_of))

@@ -17,7 +17,7 @@ import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import cached_property
 from itertools import chain
 from typing import Any, Final, Literal, NamedTuple
 
@@ -53,6 +53,7 @@ from kudu_storage.tablet.scans.wire_blocks import (
 )
 from kudu_storage.tablet.stores.disk_rowset import Holdings
 from kudu_storage.tablet.stores.rows import TabletRows
+from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.view import View
 
 Form = Literal["rowwise", "padded", "columnar", "checksum"]
@@ -139,7 +140,7 @@ class ScanPoint(NamedTuple):
         return cls(view, oldest, None) if since is None else cls(view, Snapshot(at), oldest)
 
 
-@lru_cache(_READERS_MAX)
+@schema_cache(_READERS_MAX)
 def _reader(layout: RowLayout, projection: ScanColumns, waits: bool) -> BlockReader | None:
     """Return a block reader for the projection, or None if it has virtual columns."""
     return BlockReader(layout, projection.names, waits=waits) if projection.schema is layout.schema else None
@@ -191,7 +192,7 @@ class ShortReader:
         return encoded
 
 
-@lru_cache(_READERS_MAX)
+@schema_cache(_READERS_MAX)
 def _short_reader(layout: RowLayout, projection: ScanColumns, form: Form, waits: bool,
                   thread: int) -> ShortReader | None:
     """Return the reader of the thread with this identifier, or None if the projection has virtual columns."""

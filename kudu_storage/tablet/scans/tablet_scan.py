@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import partial
 from itertools import accumulate, pairwise
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -32,6 +32,7 @@ from kudu_storage.table.predicates import Predicate, key_points, key_range, only
 from kudu_storage.tablet.scans.read_ahead import ReadAhead, Source, in_any_order, in_order
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet, Holdings
+from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
 
 # A thread's share of a rowset in an unordered scan.
@@ -285,7 +286,7 @@ class _Shape:
     keys: Sequence[int]
 
 
-@lru_cache(_SHAPES_MAX)
+@schema_cache(_SHAPES_MAX)
 def _shape(tablet: _Same, columns: tuple[str, ...] | None, tested: frozenset[str], merged: bool) -> _Shape:
     schema = tablet.schema
     shown = schema if columns is None else schema.project(columns)

@@ -41,6 +41,7 @@ from kudu_storage.tablet.stores.history import KeptHistory, mark_by_age
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.lineage import Lineage, TermStart
 from kudu_storage.tablet.stores.metadata import SchemaChange
+from kudu_storage.tablet.stores.schema_caches import clear_schema_caches
 from kudu_storage.tablet.stores.view import MemStore, View
 
 IN_FLIGHT_OWNER = "operations in flight"
@@ -270,6 +271,7 @@ class TabletRows:
         writes = None if self._writes is None else self._new_writes(view, columns)
         self.columns, self._writes, self._view = columns, writes, view
         self._place(view)
+        clear_schema_caches()
 
     # -- the view ------------------------------------------------------------------------------------------------------
     def swap(self, make: Callable[[View], View]) -> Snapshot:

@@ -1,0 +1,31 @@
+"""The caches of what scans derive from a schema, such as projections, readers and plans.
+
+All tablets of a process share them, so that their size does not grow with the number of tablets. They are emptied
+when a schema goes out of use, because its entries would otherwise stay until as many others had displaced them. That
+is rare, and the next scan of each kind makes its entry again.
+"""
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, TypeVar
+
+from kudu_storage.process.weak_members import WeakMembers
+
+_T = TypeVar("_T")
+_caches: WeakMembers[Any] = WeakMembers()
+
+
+def schema_cache(entry_count_max: int) -> Callable[[Callable[..., _T]], Callable[..., _T]]:
+    """Like `functools.lru_cache`, for a function whose arguments or results belong to one version of a schema."""
+    def decorate(function: Callable[..., _T]) -> Callable[..., _T]:
+        _caches.add(cached := lru_cache(entry_count_max)(function))
+        return cached
+
+    return decorate
+
+
+def clear_schema_caches() -> None:
+    """Call it when a tablet was altered, or has left its server. Any thread may call it."""
+    for cached in _caches:
+        cached.cache_clear()
