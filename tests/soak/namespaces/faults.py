@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import shutil
 import signal
 from collections.abc import Iterator
 
@@ -51,6 +52,18 @@ def replace_container(run: Run, rng: random.Random) -> None:
 
 
 @fault()
+def lose_directory(run: Run, rng: random.Random) -> None:
+    """A node comes back empty. That happens at most once in a round, at whose end it must have refilled itself."""
+    if run.redundancy.acquire(blocking=False):
+        with _down(run, rng, signal.SIGKILL) as servers:
+            for server in servers:
+                note(f"{server} loses its directory")
+                shutil.rmtree(server.root)
+                run.counts["directories lost"] += 1
+            _last(run, rng)
+
+
+@fault()
 def pause_process(run: Run, rng: random.Random) -> None:
     with run.claim(rng, _isolatable(run)) as servers:
         for server in servers:
@@ -64,7 +77,7 @@ def pause_process(run: Run, rng: random.Random) -> None:
 def drop_packets(run: Run, rng: random.Random) -> None:
     """Between one server and some or all other hosts, in one direction or both, all packets or a few."""
     network, server = run.world, rng.choice(_isolatable(run))
-    others = [host for host in network.hosts if host is not server.host]
+    others = [network.own_host, *(other.host for other in run.cluster.servers if other is not server)]
     others, percent = rng.sample(others, rng.choice((1, 3, len(others), len(others)))), rng.choice((100, 100, 10))
     inbound, outbound = [(server.host, others)], [(host, [server.host]) for host in others]
     direction, cuts = rng.choice((("from", inbound), ("to", outbound), ("from and to", inbound + outbound)))

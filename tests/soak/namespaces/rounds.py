@@ -17,20 +17,18 @@ import sim.cluster.checks.logs
 import sim.cluster.workloads
 from sim.cluster import registry
 from sim.cluster.kernel import kernel
-from sim.cluster.plan import Plan, Settings, Step
+from sim.cluster.plan import Plan, Step
 from sim.cluster.run import Run, Violation
 from sim.cluster.world import EPOCH_S, note
 
 import soak.namespaces.faults  # noqa: F401
+from soak.namespaces import node_program
 from soak.namespaces.ballast import NAME, Ballast
 from soak.namespaces.network import Host, Network
-from soak.namespaces.servers import MASTER_COUNT, TSERVER_COUNT, Cluster
+from soak.namespaces.servers import Cluster
 
 HEALING_TIMEOUT_S = 300
 WORKLOADS_PER_MINUTE, FAULTS_PER_MINUTE = 8, 4
-# These check what our servers promise and Kudu's do not. See docs/differences.md.
-_NOT_WITH_KUDU = ("write_with_auto_incrementing_ids", "poll_replicas", "make_mistakes", "count_conditionally",
-                  "upsert_versions", "back_up_table", "write_alone")
 _NUMBERS = itertools.count(1)       # a late request of one round must not find its table's name in the next
 
 
@@ -41,16 +39,16 @@ def load_actions() -> None:
         importlib.import_module(module.name)
 
 
-def draw_round(seed: int, duration_s: float, *, with_kudu: bool) -> Plan:
+def draw_round(seed: int, duration_s: float, cluster: Cluster) -> Plan:
     rng, steps = random.Random(seed), []
     for are_faults, per_minute in ((False, WORKLOADS_PER_MINUTE), (True, FAULTS_PER_MINUTE)):
         weights = {name: action.weight for name, action in sorted(registry.ACTIONS.items())
-                   if action.is_fault == are_faults and not (with_kudu and name in _NOT_WITH_KUDU)}
+                   if action.is_fault == are_faults and name not in cluster.unfit_actions}
         names = rng.choices(list(weights), list(weights.values()), k=max(2, round(per_minute * duration_s / 60)))
         latest_s = duration_s * (0.9 if are_faults else 0.5)
         steps += [Step(rng.uniform(0, latest_s), name, rng.getrandbits(32)) for name in names]
     steps.sort(key=lambda step: step.at_s)
-    return Plan(seed, duration_s, Settings(MASTER_COUNT, TSERVER_COUNT), tuple(steps))
+    return Plan(seed, duration_s, cluster.settings, tuple(steps))
 
 
 class _Abandoned(BaseException):
@@ -103,13 +101,13 @@ class Round(Run):
         self.eventually("the cluster does not come up", self._missing_tservers, HEALING_TIMEOUT_S)
 
     def play(self, ballast: Ballast) -> None:
-        """Leaves no table behind but the ballast."""
+        """Leaves no table behind but the ballast and that of the nodes' program."""
         overwriting = self.start_thread(self.world.own_host, ballast.overwrite, self, random.Random(self.plan.seed))
         self._guarded(self._perform_steps)
         overwriting.join()
         shared_checks = [check for _, check in registry.CHECKS]
         for check in (_no_server_has_exited, _cluster_heals, ballast.check_ballast, *shared_checks, _clear):
-            note(f"check: {check.__name__}")
+            note(f"check of the {self.cluster.name}: {check.__name__}")
             self._guarded(check, self)
 
 
@@ -127,5 +125,5 @@ def _cluster_heals(run: Run) -> None:
 
 def _clear(run: Run) -> None:
     with run.connect() as client:
-        for name in {*client.list_tables(), *client.list_soft_deleted_tables()} - {NAME}:
+        for name in {*client.list_tables(), *client.list_soft_deleted_tables()} - {NAME, node_program.TABLE}:
             client.soft_delete_table(name, 0)

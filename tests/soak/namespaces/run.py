@@ -1,4 +1,7 @@
-"""Run a cluster in network namespaces under faults. Exits with 1 after a violation, or if a server keeps growing."""
+"""Run a cluster and a group of nodes in network namespaces under faults.
+
+Exits with 1 after a violation, or if a server keeps growing.
+"""
 from __future__ import annotations
 
 import argparse
@@ -22,16 +25,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(minutes=120)
     parser.add_argument("--round-seconds", type=float, default=60, help="the time between two sets of checks")
     parser.add_argument("--only-ours", action="store_true", help="run no real Kudu server")
+    parser.add_argument("--servers", nargs="+", choices=("cluster", "nodes"), default=("cluster", "nodes"),
+                        help="what to run; by default both, side by side")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
 
 
 def main(options: argparse.Namespace) -> int:
-    kudu = None if options.only_ours else oracle.find_kudu()
+    needs_kudu = "cluster" in options.servers and not options.only_ours
+    kudu = oracle.find_kudu() if needs_kudu else None
     if options.isolated:
         from soak.namespaces.soak import soak
 
-        return not soak(options.dir, options.minutes, options.round_seconds, options.seed, kudu)
-    if kudu is None and not options.only_ours:
+        return not soak(options.dir, options.minutes, options.round_seconds, options.seed, kudu, options.servers)
+    if kudu is None and needs_kudu:
         sys.exit(f"pass --only-ours, or get real Kudu: {oracle.HOW_TO_GET}")
     if reason := unavailable_because():
         sys.exit(reason)

@@ -3,9 +3,13 @@ from __future__ import annotations
 
 import csv
 import itertools
+import os
 import threading
 import time
+import traceback
 from collections import Counter
+from collections.abc import Collection
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from sim.cluster.world import note
@@ -16,7 +20,7 @@ from soak.namespaces import usage
 from soak.namespaces.ballast import Ballast
 from soak.namespaces.network import Network
 from soak.namespaces.rounds import Round, draw_round, load_actions
-from soak.namespaces.servers import Cluster, Server
+from soak.namespaces.servers import Cluster, NodeGroup, Server
 from soak.namespaces.usage import Usage
 
 # Servers remember responses for ten minutes, so that their memory grows for at least so long.
@@ -24,32 +28,55 @@ JUDGED_FROM_MINUTES = 30
 SAMPLE_COUNT = 1000
 
 
-def soak(directory: Path, minutes: float, round_s: float, seed: int, kudu: oracle.KuduBinaries | None) -> bool:
-    """Returns whether all went well. The servers are left to the end of the namespaces."""
+def soak(directory: Path, minutes: float, round_s: float, seed: int, kudu: oracle.KuduBinaries | None,
+         names: Collection[str]) -> bool:
+    """Soaks the named clusters side by side. Returns whether all went well.
+
+    The servers are left to the end of the namespaces.
+    """
     load_actions()
-    network = Network(directory)
-    cluster = Cluster(network, directory, kudu)
-    rounds = (Round(draw_round(one, round_s, with_kudu=bool(kudu)), network, cluster)
-              for one in round_seeds(seed, minutes))
-    first = next(rounds)
-    first.start_cluster()
-    ballast, sampler = Ballast(first.connect()), _Sampler(cluster, max(1, 60 * minutes / SAMPLE_COUNT))
-    counts, violation_count, began = Counter(), 0, time.monotonic()
-    for one in itertools.chain([first], rounds):
-        note(f"round {one.plan.seed}")
-        one.play(ballast)
-        counts.update(one.counts)
-        violation_count += len(one.violations)
-        elapsed_minutes = (time.monotonic() - began) / 60
-        print(f"{elapsed_minutes:6.1f} min: round {one.plan.seed}, {len(one.violations)} violations", *one.violations,
-              sep="\n", flush=True)
-    print_counts(counts)
-    growing = _report(sampler.stop())
+    network, clusters = Network(directory), []
+    if Cluster.name in names:
+        clusters.append(Cluster(network, directory, kudu))
+    if NodeGroup.name in names:
+        clusters.append(NodeGroup(network, directory))
+    sampler = _Sampler([server for cluster in clusters for server in cluster.servers], directory / "usage.csv",
+                       max(1, 60 * minutes / SAMPLE_COUNT))
+    executor = ThreadPoolExecutor()
+    futures = {executor.submit(_play_rounds, network, cluster, minutes, round_s, seed): cluster for cluster in clusters}
+    try:
+        results = {futures[future].name: future.result() for future in as_completed(futures)}
+    except Exception:
+        traceback.print_exc()
+        os._exit(1)     # An ordinary exit would wait for the other cluster's rounds.
+    for name, (counts, _) in results.items():
+        print(f"counts of the {name}")
+        print_counts(counts)
+    violation_count, growing = sum(count for _, count in results.values()), _report(sampler.stop())
     if minutes < JUDGED_FROM_MINUTES:
         print(f"{violation_count} violations; growth is judged only in runs of at least {JUDGED_FROM_MINUTES} minutes")
         return not violation_count
     print(f"{violation_count} violations; still growing in the second half: {', '.join(growing) or 'nothing'}")
     return not violation_count and not growing
+
+
+def _play_rounds(network: Network, cluster: Cluster, minutes: float, round_s: float,
+                 seed: int) -> tuple[Counter[str], int]:
+    """Returns the rounds' counts, and the number of their violations."""
+    rounds = (Round(draw_round(one, round_s, cluster), network, cluster) for one in round_seeds(seed, minutes))
+    first = next(rounds)
+    first.start_cluster()
+    ballast, counts, violation_count, began = Ballast(first.connect()), Counter(), 0, time.monotonic()
+    for one in itertools.chain([first], rounds):
+        title = f"round {one.plan.seed} of the {cluster.name}"
+        note(title)
+        one.play(ballast)
+        counts.update(one.counts)
+        violation_count += len(one.violations)
+        elapsed_minutes = (time.monotonic() - began) / 60
+        print("\n".join([f"{elapsed_minutes:6.1f} min: {title}, {len(one.violations)} violations", *one.violations]),
+              flush=True)
+    return counts, violation_count
 
 
 def _report(samples: dict[Server, list[Usage]]) -> list[str]:
@@ -79,10 +106,9 @@ def _measure(server: Server) -> Usage | None:
 class _Sampler:
     """It also writes each sample to usage.csv."""
 
-    def __init__(self, cluster: Cluster, interval_s: float) -> None:
-        self._samples: dict[Server, list[Usage]] = {server: [] for server in cluster.servers}
+    def __init__(self, servers: list[Server], path: Path, interval_s: float) -> None:
+        self._samples: dict[Server, list[Usage]] = {server: [] for server in servers}
         self._stopping = threading.Event()
-        path = cluster.directory / "usage.csv"
         self._has_finished = False
         self._thread = threading.Thread(target=self._run, args=(path, interval_s), daemon=True)
         self._thread.start()
