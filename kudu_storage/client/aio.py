@@ -47,6 +47,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
+from kudu_storage.table.key_ranges import RangeArguments, tuples_in
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
@@ -308,6 +309,12 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None,
                         linearizable: bool) -> list[Row | None]:
         return await complete(self._lookup(self.client.cluster, keys, at, timeout, linearizable))
+
+    async def _get_range(self, arguments: RangeArguments, at: At, timeout: Duration | None,
+                         linearizable: bool) -> list[Row]:
+        keys = self._key_ranges.range_of(arguments)
+        blocks = await self._range_lookup(self.client.cluster, keys, at, timeout, linearizable)
+        return self._key_ranges.rows(keys.names, tuples_in(blocks), at is None)
 
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         return type(self)(self.client, await self._add_missing_columns(self.client.cluster, columns, timeout))

@@ -3,13 +3,15 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Coroutine, Hashable, Iterable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
+from kudu_storage.client.cluster.range_lookups import read_range
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
@@ -25,6 +27,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
+from kudu_storage.table.key_ranges import KeyRange, KeyRanges
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
@@ -57,6 +60,10 @@ def required_timeout(timeout: Duration | None, what: str) -> float:
     if (timeout_s := seconds(timeout)) is None:
         raise InvalidArgument(f"{what} needs a timeout", advice="a number of seconds")
     return timeout_s
+
+
+def _snapshot_time(at: int | datetime.datetime | None) -> int | None:
+    return None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
 
 
 @unlisted("client", "info")
@@ -145,8 +152,19 @@ class OpenTable:
             require_latest(at)
         form = self._keys
         wanted = form.wanted(keys if type(keys) is list else values_in(keys, "keys", "get_many([key])", form.names))
-        snapshot = None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
-        return Lookup(cluster, form, wanted, snapshot, required_timeout(timeout, "a lookup"), linearizable)
+        return Lookup(cluster, form, wanted, _snapshot_time(at), required_timeout(timeout, "a lookup"), linearizable)
+
+    @cached_property
+    def _key_ranges(self) -> KeyRanges:
+        return KeyRanges(self.info.schema, self.info.id)
+
+    def _range_lookup(self, cluster: Cluster, keys: KeyRange, at: int | datetime.datetime | None,
+                      timeout: Duration | None, linearizable: bool) -> Coroutine[Any, Any, list[ColumnBlock]]:
+        """Like _lookup(), for get_range()."""
+        if linearizable:
+            require_latest(at)
+        return read_range(cluster, self.info, keys, _snapshot_time(at), required_timeout(timeout, "a lookup"),
+                          linearizable)
 
     async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
         deadline = Deadline(required_timeout(timeout, "an alteration"))

@@ -17,6 +17,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record, UntruncatedRow
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.table.key_ranges import RangeArguments, tuples_in
 from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.methods import BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
@@ -119,6 +120,12 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
         All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
         """
         return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout, linearizable))
+
+    def _get_range(self, arguments: RangeArguments, at: int | datetime.datetime | None, timeout: Duration | None,
+                   linearizable: bool) -> list[Row]:
+        keys = self._key_ranges.range_of(arguments)
+        blocks = self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, linearizable))
+        return self._key_ranges.rows(keys.names, tuples_in(blocks), at is None)
 
     def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0,
                  linearizable: bool = False) -> bool:

@@ -53,6 +53,12 @@ class AsyncTransaction:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         return object_of(cls, await self.get(key), self._transaction._backend.identity, self._transaction._schema)
 
+    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None) -> list[Row]:
+        """Like `Tablet.get_range()`, but return the rows as the transaction's writes leave them."""
+        return await self._call(partial(self._transaction.get_range, lower, upper, after=after, prefix=prefix,
+                                        limit=limit, columns=columns))
+
     async def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
                    limit: int | None = None) -> ScanResult:
         """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""

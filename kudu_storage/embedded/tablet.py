@@ -63,6 +63,7 @@ from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import Alterations, alterations_for, for_a_new_table
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.methods import BlockingTable
 from kudu_storage.table.missing_columns import Columns, missing_columns
@@ -434,6 +435,12 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if linearizable:
             self._require_linearizable(at)
         return self._backend.contains(key, at, timeout)
+
+    def _get_range(self, arguments: RangeArguments, at: int | datetime.datetime | None, timeout: Duration | None,
+                   linearizable: bool) -> list[Row]:
+        if linearizable:
+            self._require_linearizable(at)
+        return self._backend.get_range(arguments, at, timeout)
 
     def _require_linearizable(self, at: int | datetime.datetime | None) -> None:
         require_latest(at)

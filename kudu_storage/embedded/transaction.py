@@ -20,6 +20,7 @@ from kudu_storage.table.conditions import INCREMENT, Condition, expectation, inc
 from kudu_storage.table.operations import Record, WriteOperation, schema_of
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
+from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 
 if TYPE_CHECKING:
@@ -65,6 +66,14 @@ class Transaction(GuardedBlock):
     def get_object(self, cls: type[_T], key: Any) -> _T | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         return object_of(cls, self.get(key), self._backend.identity, self._schema)
+
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None) -> list[Row]:
+        """Like `Tablet.get_range()`, but return the rows as the transaction's writes leave them."""
+        with self._lock:
+            staging, ranges = self._open(), self._backend.key_ranges(self._schema)
+            keys = ranges.range_of((lower, upper, after, prefix, limit, columns))
+            return ranges.rows(keys.names, staging.scan(Wanted.of_range(keys)).tuples(), True)
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> ScanResult:

@@ -18,7 +18,7 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 if TYPE_CHECKING:
     from kudu_storage.schema.partial_row import PartialRow
 
-_SEPARATOR: Final = b"\x00\x00"
+KEY_SEPARATOR: Final = b"\x00\x00"
 
 
 def encode_key(schema: Schema, cells: Sequence[bytes], *, bytes_max: int | None = ENCODED_KEY_BYTES_MAX) -> bytes:
@@ -39,7 +39,7 @@ def encode_key(schema: Schema, cells: Sequence[bytes], *, bytes_max: int | None 
 def encode_key_cell(column: ColumnSchema, cell: bytes, *, is_last: bool) -> bytes:
     """One column's part of an encoded key."""
     if column.type.is_binary:
-        return cell if is_last else cell.replace(b"\x00", b"\x00\x01") + _SEPARATOR
+        return cell if is_last else cell.replace(b"\x00", b"\x00\x01") + KEY_SEPARATOR
     if len(cell) != column.type.width_bytes:
         raise InvalidArgument(f"key column {column.name!r}: a cell of {column.type.name} has "
                               f"{column.type.width_bytes} bytes, got {len(cell)}")

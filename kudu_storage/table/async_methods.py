@@ -2,7 +2,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from typing import Any, Final, Protocol, Self, TypeVar
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -17,6 +27,7 @@ from kudu_storage.schema.origins import Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, arrow_operation, checked_report, summary
 from kudu_storage.table.missing_columns import Columns
@@ -196,6 +207,10 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                         linearizable: bool) -> list[Row | None]:
         raise NotImplementedError
 
+    async def _get_range(self, arguments: RangeArguments, at: At, timeout: Duration | None,
+                         linearizable: bool) -> list[Row]:
+        raise NotImplementedError
+
     async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
         raise NotImplementedError
 
@@ -221,6 +236,12 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
                        timeout: Duration | None = None, linearizable: bool = False) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
         return await self._get_many(keys, at, timeout, linearizable)
+
+    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                        timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does."""
+        return await self._get_range((lower, upper, after, prefix, limit, columns), at, timeout, linearizable)
 
     async def contains(self, key: Any, *, at: At = None, timeout: Duration | None = None,
                        linearizable: bool = False) -> bool:

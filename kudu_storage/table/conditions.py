@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.applying.decisions import cell_value, is_number
+from kudu_storage.common.arguments import items
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb
 from kudu_storage.schema.cell_rules import fitting_value
@@ -85,6 +86,15 @@ def column_position(schema: Schema, name: str) -> int:
     if position is None:
         raise InvalidArgument(f"no column named {name!r}", advice=f"one of {', '.join(schema.names)}")
     return position
+
+
+def projected_names(schema: Schema, columns: str | Sequence[str]) -> list[str]:
+    """Return the schema's names of the columns that a read selects. Raises InvalidArgument."""
+    given = [columns] if isinstance(columns, str) else items(columns, "columns", "a list of column names")
+    names = [schema.columns[column_position(schema, name)].name for name in given]
+    if len(set(names)) != len(names):
+        raise InvalidArgument("a column appears twice in the projection")
+    return names
 
 
 # -- the version column ------------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ Their defaults are those of an embedded tablet. A cluster's table changes two of
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FunctionType
 from typing import Any, Final, Literal, Protocol, Self, TypeVar
 
@@ -16,6 +16,7 @@ from kudu_storage.schema.origins import Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
@@ -112,6 +113,38 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
     def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Any = None,
                  linearizable: bool = False) -> list[Row | None]:
         raise NotImplementedError
+
+    def _get_range(self, arguments: RangeArguments, at: At, timeout: Duration | None, linearizable: bool) -> list[Row]:
+        raise NotImplementedError
+
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                  timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order. For a few rows it is faster than `scan()`.
+
+            table.get_range(10, 20)                         # the keys 10 to 19
+            table.get_range(after=page[-1], limit=20)       # the next page
+            table.get_range(prefix="db-1")                  # the keys whose first column is "db-1"
+
+        A bound is a key as for `get()`, or a row or an object that has the key. A value, a tuple or a dict may also
+        give only the key's first columns, and then stands for all keys that begin with those values. The rows lie
+        within all bounds that are given. They are from one snapshot, unless a linearizable read spans several tablets.
+
+        Args:
+            lower: The first key to include.
+            upper: The first key to leave out.
+            after: Only greater keys are included. With None, the first page is read.
+            prefix: Only keys whose first columns equal these values are included.
+            limit: The most rows to return. Without one, all rows of the range are held in memory.
+            columns: The names of the columns to return, in this order. By default all are returned.
+            at: An earlier time, as for `get()`.
+            timeout: As for `get()`. By default a tablet has no limit, and a cluster's table has 30 seconds.
+            linearizable: As for `get()`.
+
+        Raises:
+            InvalidArgument: A bound does not fit the key columns, a column does not exist, or the limit is negative.
+        """
+        return self._get_range((lower, upper, after, prefix, limit, columns), at, timeout, linearizable)
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""

@@ -324,6 +324,11 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
                  linearizable: bool = False) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
 
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                  timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order."""
+
     def contains(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> bool:
         """Return whether a row with this primary key exists."""
 
@@ -435,6 +440,11 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
     async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = ...,
                        linearizable: bool = False) -> list[Row | None]:
         """Return a row or None for each key, in the order given."""
+
+    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                        timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order."""
 
     async def contains(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> bool:
         """Return whether a row with this primary key exists."""

@@ -59,7 +59,7 @@ class Row(tuple[Any, ...]):
 
 def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
     """Return the Row subclass for this schema."""
-    return _type_of(tuple(schema.names), source)
+    return row_type_of(tuple(schema.names), source)
 
 
 def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
@@ -81,14 +81,14 @@ def rows_of(block: ColumnBlock, source: Source | None = None) -> list[Row]:
 
 
 @lru_cache(maxsize=256)
-def _type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
+def row_type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
     names = {name: position for position, name in enumerate(columns)}
     return type("Row", (Row,), {"__slots__": (), "_names": names, "_columns": columns, "_source": source})
 
 
 def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     """Recreate a row when it is unpickled or copied."""
-    return _type_of(columns, None)(values)
+    return row_type_of(columns, None)(values)
 
 
 @unlisted("blocks")

@@ -1,6 +1,6 @@
 """A scan of a table, which reads its tablets one after the other or several at a time.
 
- A1  A snapshot scan reads all tablets at one timestamp, which the first server chooses.
+ A1  A snapshot scan reads all tablets at one timestamp, which the first server chooses, unless it is linearizable.
  A2  A scan that has failed stays failed: the rows of its other tablets would be an incomplete result.
  A3  Memory holds one batch for each tablet that is being read, however large the table is.
  A4  Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
@@ -62,7 +62,7 @@ def leave_no_room(tablets: Sequence[Tablet]) -> bool:
 
 
 def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
-    pruner = Pruner(found.partition_schema, spec.predicates)
+    pruner = Pruner(found.partition_schema, spec.predicates + spec.implied)
     tablets = [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
     if spec.merges:
         return in_key_order(found.partition_schema, tablets, spec)
@@ -200,7 +200,7 @@ class TableScan:
 
     def _tablet_spec(self) -> ScanSpec:
         spec = self.spec
-        if self.snapshot != spec.snapshot and spec.read_mode == AT_SNAPSHOT:
+        if self.snapshot != spec.snapshot and spec.read_mode == AT_SNAPSHOT and not spec.is_linearizable:
             spec = replace(spec, snapshot=self.snapshot)
         if self._limit is not None and self._rows:
             spec = replace(spec, limit=self._limit - self._rows)

@@ -97,7 +97,8 @@ class ScanSpec:
     needs_all_ranges: bool = False              # also one that another client has added a moment ago
     merges: bool = False                        # with `by_key`: the whole table is read in key order
     after: bytes | None = None                  # with `merges`: the key of the last row that an earlier scan returned
-    is_linearizable: bool = False               # with LATEST and LEADER_ONLY: the leader first passes a read barrier
+    is_linearizable: bool = False               # with LEADER_ONLY: each tablet's leader first passes a read barrier
+    implied: tuple[Predicate, ...] = ()         # by the key bounds; they only prune tablets, and are not sent
 
     def doubtful(self, schema: Schema) -> list[Predicate]:
         """Return the predicates that the client evaluates again. `schema` is the table's."""
@@ -138,7 +139,7 @@ class TabletScan:
         self._search: LeaderSearch | None = None    # while the scan needs the leader (S5)
         if spec.selection == LEADER_ONLY and spec.snapshot is None:
             self._search = LeaderSearch(cluster, tablet, is_linearizable=spec.is_linearizable,
-                                        accepts_followers=spec.read_mode != LATEST)
+                                        accepts_followers=spec.read_mode != LATEST and not spec.is_linearizable)
         self._ahead: _ScanCall | None = None        # the RPC whose response has not been taken yet
         self._keep_alive: KeepAlive | None = None
         self._over = False

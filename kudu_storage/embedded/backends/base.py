@@ -21,6 +21,7 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition
+from kudu_storage.table.key_ranges import KeyRanges, RangeArguments
 from kudu_storage.table.methods import At
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
@@ -66,6 +67,7 @@ class TabletIdentity(Protocol):
 class TabletBackend(TabletIdentity, Protocol):
     roots: ServerRoots
     front: Callable[[], TabletIdentity | None] | None = None        # a weak reference to its Tablet
+    _key_ranges: KeyRanges | None = None
 
     @property
     def log(self) -> Log: ...
@@ -75,6 +77,7 @@ class TabletBackend(TabletIdentity, Protocol):
     def refresh(self) -> None: ...
     def get(self, key: Any, at: At, timeout: Duration | None) -> Row | None: ...
     def get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None) -> list[Row | None]: ...
+    def get_range(self, arguments: RangeArguments, at: At, timeout: Duration | None) -> list[Row]: ...
     def contains(self, key: Any, at: At, timeout: Duration | None) -> bool: ...
     def scanner(self, timeout: Duration | None) -> Scanner: ...
     def changes(self, since: str | None, follow: bool, timeout: Duration) -> ChangeStream: ...
@@ -86,6 +89,13 @@ class TabletBackend(TabletIdentity, Protocol):
     def identity(self) -> tuple[str, str]:
         """A backup has the tablet's id too, so the directory is part of it."""
         return self.tablet_id, os.path.realpath(self.path)
+
+    def key_ranges(self, schema: Schema) -> KeyRanges:
+        """Return what checks the arguments of get_range(), creating a new one after a schema change."""
+        ranges = self._key_ranges
+        if ranges is None or ranges.schema is not schema:
+            ranges = self._key_ranges = KeyRanges(schema, self.identity)
+        return ranges
 
     def scan_opener(self) -> ScanOpener:
         """Return what opens scans. Unlike scanner(), it does not wait for another process."""

@@ -5,6 +5,7 @@ the rows that were returned.
 """
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
@@ -19,6 +20,7 @@ from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.key_ranges import KeyRange, tuples_in
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
@@ -45,7 +47,7 @@ class GuestOpener:
 class _GuestScan(OpenScan):
     def __init__(self, rows: GuestRows, request: ScanRequest) -> None:
         self._rows, self._link = rows, rows.link
-        self._wanted = replace(request.wanted, predicates=list(request.wanted.predicates))
+        self._wanted = request.wanted.copy()
         self._timeout = request.timeout
         self._known = 0, request.wanted.after
         self._handle: GuestHandle | None = self._link.new_handle()       # A pass keeps it, so it may outlive close().
@@ -104,6 +106,22 @@ class _GuestScan(OpenScan):
         if self._call("open_scan", handle.id, self._again)[0] != self.columns:
             raise ViewOutdated("the scan cannot continue, because both the tablet's owner and its schema have changed",
                                path=self._link.directory, advice="a new scanner()")
+
+
+def fetch_range(rows: GuestRows, keys: KeyRange, at: int | None,
+                timeout_s: float | None) -> tuple[tuple[str, ...], Iterable[tuple[Any, ...]]]:
+    """Return the names of the columns and the rows of get_range(). A short range takes one request."""
+    if at is None:
+        found = rows.link.ask("short_range", *keys) if timeout_s is None else None
+        if found is None:
+            with contextlib.suppress(AttributeError):       # An owner of release 0.6 lacks the request.
+                found = rows.link.call("short_range", *keys)
+        if found:
+            return found[0], found[1]
+    scan = GuestOpener(rows).open_scan(
+        ScanRequest(Wanted.of_range(keys), "latest" if at is None else "snapshot", at, None, None, timeout_s))
+    with contextlib.closing(scan):
+        return tuple(scan.schema.names), tuples_in(scan.reading().peek_all())
 
 
 class GuestChangeStream(ChangeStream):

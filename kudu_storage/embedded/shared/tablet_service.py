@@ -45,9 +45,11 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.comparison import check_same
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, Condition
+from kudu_storage.table.key_ranges import KeyRange, tuples_in
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
+from kudu_storage.tablet.scans.range_reads import read_short_range
 from kudu_storage.tablet.scans.scanner import ScanRequest
 from kudu_storage.tablet.writes.sole_leader import FORMER_SCHEMAS_MAX, InFlight
 from kudu_storage.tablet.writes.staged_write import StagedWrite
@@ -289,6 +291,8 @@ class TabletService(LogService):
     def serve_scan_staged(self, request: GuestRequest, handle: int, wanted: Wanted) -> Aside:
         return Aside(functools.partial(_staged(request, handle).scan, wanted))
 
+    serve_scan_staged_range = serve_scan_staged     # An owner of release 0.6 would ignore the bounds of the other.
+
     def serve_commit(self, request: GuestRequest, handle: int) -> AfterLog | None:
         if request.announcement is not None and self._is_applied(*request.announcement):
             return None
@@ -305,6 +309,15 @@ class TabletService(LogService):
     def serve_get(self, request: GuestRequest, key: object) -> tuple[object, ...]:
         """The result is empty, or the names and the values of the row, which are faster to send than the row."""
         return () if (row := self.tablet.get(key, None, None)) is None else (row._columns, tuple(row))
+
+    def serve_short_range(self, request: GuestRequest, *fields: Any) -> tuple[object, ...]:
+        """It takes the fields of a KeyRange. The result is the names and the rows, or empty if they need a scan."""
+        rows, keys = self.tablet.rows, KeyRange(*fields)
+        rows.require_usable()
+        snapshot, view = rows.read_point(rows.latest)
+        if (blocks := read_short_range(view, snapshot, keys)) is None:
+            return ()
+        return tuple(view.schema.names) if keys.names is None else keys.names, list(tuples_in(blocks))
 
     def serve_open_scan(self, request: GuestRequest, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""

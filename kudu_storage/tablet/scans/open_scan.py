@@ -13,12 +13,15 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
+from kudu_storage.table.key_ranges import KeyRange
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.range_reads import ShortScan
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
+from kudu_storage.tablet.scans.short_range import short_selection
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.view import View
 
@@ -43,6 +46,27 @@ class Wanted:
     after: bytes | None = None
     is_descending: bool = False
 
+    @classmethod
+    def of_range(cls, keys: KeyRange) -> Wanted:
+        """Return the scan that gives the rows of get_range()."""
+        return cls(names=None if keys.names is None else list(keys.names), limit=keys.limit, ordered=True,
+                   lower=keys.lower, upper=keys.upper)
+
+    def copy(self) -> Wanted:
+        """Return a copy that a scanner's later settings leave alone. replace() takes several times as long."""
+        return Wanted(list(self.predicates), self.names, self.limit, self.batch_rows, self.threads, self.ordered,
+                      self.lower, self.upper, self.after, self.is_descending)
+
+    @property
+    def bounds(self) -> tuple[bytes | None, bytes | None]:
+        """The range of keys that is left, given `after`."""
+        lower, upper = self.lower, self.upper
+        if self.after is not None and self.is_descending:
+            upper = self.after if upper is None else min(upper, self.after)
+        elif self.after is not None:
+            lower = max(lower, self.after + b"\0")
+        return lower or None, upper
+
 
 class ScannedRows(Protocol):
     def require_usable(self) -> None: ...
@@ -65,42 +89,45 @@ class OpenScan:
         self._rows = rows
         self._view: View | None = view
         self._since = since
-        self._wanted = replace(wanted, predicates=list(wanted.predicates))
+        self._wanted = wanted.copy()
         self._snapshot = snapshot
         self.moment = moment
         self.op_index = op_index
         self.columns = view.schema
-        self.schema = self._tablet_scan(self._wanted).schema
+        planned = self._new_scan(self._wanted)
+        self.schema = planned.schema
+        self._planned: Iterable[ColumnBlock] | None = planned       # for every pass over all rows
         self._known: tuple[int, bytes | None] = 0, wanted.after     # so many rows, and the last one's key
 
     @property
     def is_closed(self) -> bool:
         return self._view is None
 
-    def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
-        return self._tablet_scan(wanted)
-
-    def _plan(self, wanted: Wanted) -> ScanPlan:
-        view = self._view
-        if view is None:
+    def _open_view(self) -> View:
+        if (view := self._view) is None:
             self._rows.require_usable()     # Closing the tablet closes its scans.
             raise InvalidArgument("the scanner is closed", advice="a new scanner()")
-        lower, upper = wanted.lower, wanted.upper
-        if wanted.after is not None and wanted.is_descending:
-            upper = wanted.after if upper is None else min(upper, wanted.after)
-        elif wanted.after is not None:
-            lower = max(lower, wanted.after + b"\0")
-        return ScanPlan(view.rowsets, view.memrowsets, self.columns, self._snapshot, wanted.names, wanted.predicates,
-                        lower or None, upper)
+        return view
 
-    def _tablet_scan(self, wanted: Wanted) -> TabletScan | DescendingScan:
-        plan = self._plan(wanted)
+    def _scan(self, wanted: Wanted) -> Iterable[ColumnBlock]:
+        planned = self._planned
+        return planned if planned is not None and wanted is self._wanted else self._new_scan(wanted)
+
+    def _plan(self, wanted: Wanted) -> ScanPlan:
+        view = self._open_view()
+        return ScanPlan(view.rowsets, view.memrowsets, self.columns, self._snapshot, wanted.names, wanted.predicates,
+                        *wanted.bounds)
+
+    def _new_scan(self, wanted: Wanted) -> ShortScan | TabletScan | DescendingScan:
         if wanted.is_descending:
-            return DescendingScan(plan, limit=wanted.limit, batch_rows=wanted.batch_rows)
-        return TabletScan(plan.rowsets, plan.memory, self.columns, self._snapshot, columns=wanted.names,
+            return DescendingScan(self._plan(wanted), limit=wanted.limit, batch_rows=wanted.batch_rows)
+        view, (lower, upper) = self._open_view(), wanted.bounds
+        if self._since is None and wanted.batch_rows is None and (
+                short := short_selection(self.columns, wanted.predicates, lower, upper, wanted.limit)):
+            return ShortScan(view, self._snapshot, short, wanted.names, wanted.ordered, wanted.threads)
+        return TabletScan(view.rowsets, view.memrowsets, self.columns, self._snapshot, columns=wanted.names,
                           predicates=wanted.predicates, ordered=wanted.ordered, threads=wanted.threads,
-                          limit=wanted.limit, batch_rows=wanted.batch_rows, since=self._since,
-                          lower=plan.lower, upper=plan.upper,
+                          limit=wanted.limit, batch_rows=wanted.batch_rows, since=self._since, lower=lower, upper=upper,
                           deleted_column=None if self._since is None else DELETED_COLUMN)
 
     def reading(self, *, outlives_close: bool = False) -> ScanReading:
@@ -172,4 +199,4 @@ class OpenScan:
 
     def close(self) -> None:
         """Release the stores. A Reading that outlives this keeps them until it ends."""
-        self._view = None
+        self._view = self._planned = None

@@ -31,7 +31,7 @@ from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
 from kudu_storage.schema.schema import Schema, with_deleted_column
-from kudu_storage.table.conditions import column_position
+from kudu_storage.table.conditions import column_position, projected_names
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
@@ -121,12 +121,7 @@ class ScanBuilder:
     def set_projected_column_names(self, names: Sequence[str]) -> Self:
         """Select the columns to return, in this order. Returns this scanner."""
         self._require_not_open()
-        found = [names] if isinstance(names, str) else items(names, "columns", "a list of column names")
-        schema = self._opener.schema
-        found = [schema.columns[column_position(schema, name)].name for name in found]
-        if len(set(found)) != len(found):
-            raise InvalidArgument("a column appears twice in the projection")
-        self._wanted.names = found
+        self._wanted.names = projected_names(self._opener.schema, names)
         return self
 
     def set_projected_column_indexes(self, indexes: Sequence[int]) -> Self:

@@ -41,7 +41,7 @@ from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
-from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange, short_range
+from kudu_storage.tablet.scans.short_range import ROWS_MAX, ShortRange, short_range, short_selection
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, open_rowset_files
 from kudu_storage.tablet.scans.wire_blocks import (
     Blocks,
@@ -211,15 +211,7 @@ def _short_range(point: ScanPoint, projection: ScanColumns, selection: RowFilter
     """Return the selection as a range of keys, if it is no more than that and may be short."""
     if projection.key_places or point.since is not None:
         return None
-    lower, upper = selection.lower, selection.upper
-    if selection.predicates:
-        if projection.schema.columns[0].name not in [one.column for one in selection.predicates]:
-            return None     # key_range() would take longer to find that out
-        keys = key_range(projection.schema, selection.predicates)
-        if keys.rest:
-            return None
-        lower, upper = keys.within(lower, upper)
-    return short_range(lower, upper, selection.limit)
+    return short_selection(projection.schema, selection.predicates, selection.lower, selection.upper, selection.limit)
 
 
 def only_batch(point: ScanPoint, projection: ScanColumns, selection: RowFilter, form: Form, size_bytes: int, *,

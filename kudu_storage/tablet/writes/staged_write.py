@@ -82,7 +82,8 @@ class StagedWrite:
 
     def scan(self, wanted: Wanted) -> ScanResult:
         """Merge the stored rows that are unchanged with the changed ones, in key order."""
-        rows, changed = self._leader.rows, self._decision.changed
+        rows, (lower, upper) = self._leader.rows, wanted.bounds
+        changed = {key for key in self._decision.changed if (lower or b"") <= key and (upper is None or key < upper)}
         snapshot, view = rows.read_point(rows.latest)
         self._leader.require_paused(self._pause)
         schema, place = view.schema, view.schema.names.index
@@ -92,7 +93,7 @@ class StagedWrite:
         names = [*shown, *(name for name in schema.primary_keys() if name not in shown)]
         keys = [names.index(name) for name in schema.primary_keys()]
         stored = TabletScan(view.rowsets, view.memrowsets, schema, snapshot, columns=names, ordered=True,
-                            predicates=wanted.predicates,
+                            predicates=wanted.predicates, lower=lower, upper=upper,
                             limit=None if wanted.limit is None else wanted.limit + len(changed))
         unchanged = (rows_except(block, encoded_keys(block, keys), changed) if changed else block for block in stored)
         own = BlockFilter(schema, stored.schema, [(place(p.column), p.kind, p.cells) for p in wanted.predicates],

@@ -1,0 +1,40 @@
+"""get_range() on a cluster's table: an ordered scan of the tablets that may have keys of the range.
+
+ G1  Kudu's servers accept only whole keys as bounds, so each bound becomes the least key that is not below it.
+ G2  All tablets are read at one snapshot, which has this client's writes. In a linearizable read, each tablet's leader
+     passes a read barrier and then takes its own snapshot: one server's clock may be behind another's last write.
+"""
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.cluster.merged_scan import MergedScan
+from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
+from kudu_storage.table.key_ranges import KeyRange, implied_predicates, least_key_from
+
+if TYPE_CHECKING:
+    from kudu_storage.client.cluster.cluster import Cluster
+
+
+async def read_range(cluster: Cluster, table: TableInfo, keys: KeyRange, snapshot: int | None, timeout_s: float,
+                     is_linearizable: bool) -> list[ColumnBlock]:
+    """Raises ClusterError."""
+    schema = table.client_schema
+    lower = least_key_from(schema, keys.lower)
+    upper = None if keys.upper is None else least_key_from(schema, keys.upper)
+    if keys.is_empty or lower is None or lower == upper:
+        return []
+    scan = MergedScan(cluster, table, ScanSpec(
+        schema if keys.names is None else schema.project(keys.names), lower_key=lower if keys.lower else b"",
+        upper_key=upper or b"", implied=implied_predicates(schema, keys), limit=keys.limit, read_mode=AT_SNAPSHOT,
+        snapshot=snapshot, by_key=True, merges=True, timeout_s=timeout_s, is_linearizable=is_linearizable,
+        needs_all_ranges=is_linearizable))
+    blocks = []
+    try:
+        while (block := await scan.next_batch()) is not None:
+            blocks.append(scan.hand_out(block))
+    finally:
+        await scan.close()
+    return blocks
