@@ -4,6 +4,8 @@
  L2  Other processes ask this node's tablet server, which waits until it has their last write.
  L3  In any other case, such as a replica that is being copied or has other columns, the lookup is linearizable. That
      path also raises all errors.
+ L4  A range of keys is read only as in L1, and only if the known partitions cover it: another client of this process
+     may have added one and written to it. Otherwise it is linearizable.
 """
 from __future__ import annotations
 
@@ -12,6 +14,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
 from kudu_storage._native.scans.point_reader import PointReader
 from kudu_storage.client.cluster.addresses import Address
@@ -19,13 +23,19 @@ from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, COLUMN_PREDICATES, YOUR_WRITES, projection_of
-from kudu_storage.client.cluster.tablets import TabletServer
+from kudu_storage.client.cluster.tablets import TabletMap, TabletServer
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, LimitExceeded, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.key_ranges import WantedRange, implied_predicates
+from kudu_storage.table.keyed_columns import with_key
+from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.result import Row
+from kudu_storage.tablet.scans.range_reads import read_range, read_short_range
+from kudu_storage.tablet.scans.tablet_scan import limited
+from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 
 if TYPE_CHECKING:
     from kudu_servers.tablet_manager.manager import TabletManager
@@ -62,9 +72,9 @@ class LocalReplicas:
     def clear(self) -> None:
         self.readable = {}
 
-    def report(self, tablet: ReplicatedTablet, error: CorruptionError) -> None:
-        """Fail a replica, so that it is replaced."""
-        if not tablet.has_ended:
+    def report(self, tablet: ReplicatedTablet, error: Exception) -> None:
+        """Fail a replica if a read has found it corrupt, so that it is replaced."""
+        if isinstance(error, CorruptionError) and not isinstance(error, LimitExceeded) and not tablet.has_ended:
             self._loop.call_soon_threadsafe(tablet.fail, error)
 
 
@@ -113,18 +123,66 @@ class LocalReader:
         try:
             rows.require_usable()
             snapshot, view = rows.read_point(rows.latest)
-            known = self._readers.get(tablet_id)
-            if known is None or known[0] is not view.layout:
-                known = self._readers[tablet_id] = view.layout, self._reader_of(view.layout)
-            return MISS if known[1] is None else read(known[1], view.keyed, snapshot, keys)
+            reader = self._reader_of(tablet_id, view.layout)
+            return MISS if reader is None else read(reader, view.keyed, snapshot, keys)
         except (KuduStorageError, BlockingIOError) as error:
-            if isinstance(error, CorruptionError) and not isinstance(error, LimitExceeded):
-                self._replicas.report(tablet, error)
+            self._replicas.report(tablet, error)
             return MISS
 
-    def _reader_of(self, layout: RowLayout) -> PointReader | None:
-        is_same = _columns(layout.schema) == _columns(self._form.table.schema)
-        return PointReader(layout, self._form.row_type, waits=self._waits) if is_same else None
+    def _reader_of(self, tablet_id: str, layout: RowLayout) -> PointReader | None:
+        """Return None if the replica has other columns than the table."""
+        known = self._readers.get(tablet_id)
+        if known is None or known[0] is not layout:
+            is_same = _columns(layout.schema) == _columns(self._form.table.schema)
+            known = self._readers[tablet_id] = layout, (
+                PointReader(layout, self._form.row_type, waits=self._waits) if is_same else None)
+        return known[1]
+
+    def replicas_for(self, keys: WantedRange) -> list[ReplicatedTablet]:
+        """Return the replicas that may have keys of the range, or none unless all can be read here (L4)."""
+        readable, table = self._replicas.readable, self._form.table
+        if self._table_id in readable:
+            return [readable[self._table_id]]
+        if not readable or (known := self._client.cluster.locations.cached_map(table)) is None:
+            return []
+        pruner = Pruner(known.partition_schema, implied_predicates(table.client_schema, keys))
+        ids = [tablet.id for tablet in known.tablets if pruner.may_match(tablet.partition)]
+        if not readable.keys() >= set(ids) or any(pruner.may_match_range(*gap) for gap in _gaps(known)):
+            return []
+        return [readable[one] for one in ids]
+
+    def get_range(self, tablets: list[ReplicatedTablet], keys: WantedRange, *, waits: bool) -> list[ColumnBlock] | None:
+        """Return the rows that these replicas have, in key order, or None for a miss."""
+        if len(tablets) < 2:
+            return self._read_range(tablets[0], keys, waits) if tablets else None
+        schema = self._form.table.schema
+        shown = schema.names if keys.names is None else keys.names
+        names = with_key(schema, shown)
+        sources = []
+        for tablet in tablets:
+            if (blocks := self._read_range(tablet, keys._replace(names=tuple(names)), waits)) is None:
+                return None
+            sources.append(blocks)
+        merged = BlockMerge(sources, schema.project(names), [names.index(name) for name in self._form.names],
+                            min(keys.limit or BATCH_ROWS, BATCH_ROWS), columns=len(shown))
+        return list(merged if keys.limit is None else limited(merged, keys.limit))
+
+    def _read_range(self, tablet: ReplicatedTablet, keys: WantedRange, waits: bool) -> list[ColumnBlock] | None:
+        """L1."""
+        rows, tablet_id = tablet.rows, tablet.tablet_id
+        if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):
+            return None
+        try:
+            rows.require_usable()
+            snapshot, view = rows.read_point(rows.latest)
+            if self._reader_of(tablet_id, view.layout) is None:
+                return None
+            if waits:
+                return list(read_range(view, snapshot, keys))
+            return read_short_range(view, snapshot, keys, waits=False)
+        except KuduStorageError as error:
+            self._replicas.report(tablet, error)
+            return None
 
     def by_rpc(self, cluster: Cluster, home: Address, keys: list[Any], fallback: Lookup) -> Lookup | _HomeLookup:
         """Return the lookup for a miss (L2)."""
@@ -175,6 +233,13 @@ class _HomeLookup:
     def close(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
+
+
+def _gaps(known: TabletMap) -> list[tuple[bytes, bytes]]:
+    """Return the bounds of the ranges that have no partition. An empty bound is open."""
+    ranges = sorted({(tablet.partition.range_start, tablet.partition.range_end) for tablet in known.tablets})
+    starts, ends = [b"", *(end for _, end in ranges)], [*(start for start, _ in ranges), b""]
+    return [(start, end) for start, end in zip(starts, ends, strict=True) if start != end]
 
 
 def _columns(schema: Schema) -> Sequence[tuple[int | None, str]]:

@@ -1,13 +1,14 @@
 """The client and its tables, with a node's defaults: strict values, raised row errors and linearizable lookups."""
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final, Literal, Self
 
 from kudu_servers.node.home import Home
 from kudu_servers.node.local_reads import MISS, LocalReader
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client
@@ -21,6 +22,7 @@ from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.partial_row import StrictRow
+from kudu_storage.table.key_ranges import tuples_in
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.result import Row
 
@@ -112,6 +114,22 @@ class NodeTable(_Lookups, Table):
         found = self._find(keys, at, timeout, linearizable, consistency)
         return found if isinstance(found, list) else self.client._run_direct(found)
 
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                  timeout: Duration | None = _TIMEOUT_S, linearizable: bool = False,
+                  consistency: Consistency | None = None) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does.
+
+        `consistency` is as for `get()`, but only the process that serves the node reads a range from its own replicas.
+        Without `at`, the rows of different tablets may be from different moments.
+        """
+        arguments = lower, upper, after, prefix, limit, columns
+        if self._is_local(at, linearizable, consistency):
+            keys = self._key_ranges.range_of(arguments)
+            if (blocks := self._local.get_range(self._local.replicas_for(keys), keys, waits=True)) is not None:
+                return self._key_ranges.rows(keys.names, tuples_in(blocks), True)
+        return self._get_range(arguments, at, timeout, linearizable or at is None)
+
     def __reduce__(self) -> tuple[Any, ...]:
         return _reopened, (self.client.settings, self.name, self.id)
 
@@ -133,6 +151,22 @@ class AsyncNodeTable(_Lookups, aio.Table):
         """Like get(), for several keys: return a row or None for each, in the order given."""
         found = self._find(keys, at, timeout, linearizable, consistency)
         return found if isinstance(found, list) else await complete(found)
+
+    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                        timeout: Duration | None = _TIMEOUT_S, linearizable: bool = False,
+                        consistency: Consistency | None = None) -> list[Row]:
+        """See `NodeTable.get_range()`. A local range that is long or needs the disk is read in a thread."""
+        arguments = lower, upper, after, prefix, limit, columns
+        if self._is_local(at, linearizable, consistency):
+            keys = self._key_ranges.range_of(arguments)
+            tablets = self._local.replicas_for(keys)
+            blocks = self._local.get_range(tablets, keys, waits=False)
+            if blocks is None and tablets:
+                blocks = await in_thread(lambda: self._local.get_range(tablets, keys, waits=True))
+            if blocks is not None:
+                return self._key_ranges.rows(keys.names, tuples_in(blocks), True)
+        return await self._get_range(arguments, at, timeout, linearizable or at is None)
 
 
 class LocalTable(NodeTable):

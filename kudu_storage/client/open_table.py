@@ -27,7 +27,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
-from kudu_storage.table.key_ranges import KeyRange, KeyRanges
+from kudu_storage.table.key_ranges import KeyRanges, WantedRange
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
@@ -158,7 +158,7 @@ class OpenTable:
     def _key_ranges(self) -> KeyRanges:
         return KeyRanges(self.info.schema, self.info.id)
 
-    def _range_lookup(self, cluster: Cluster, keys: KeyRange, at: int | datetime.datetime | None,
+    def _range_lookup(self, cluster: Cluster, keys: WantedRange, at: int | datetime.datetime | None,
                       timeout: Duration | None, linearizable: bool) -> Coroutine[Any, Any, list[ColumnBlock]]:
         """Like _lookup(), for get_range()."""
         if linearizable:

@@ -26,7 +26,7 @@ from kudu_storage.table.row_writes import key_as_record
 RangeArguments: TypeAlias = tuple[Any, Any, Any, Any, int | None, str | Sequence[str] | None]
 
 
-class KeyRange(NamedTuple):
+class WantedRange(NamedTuple):
     """The first `limit` rows with encoded keys in [lower, upper), and of them the columns in `names`.
 
     None means no bound, no limit, or all columns. A bound need not be a whole key.
@@ -53,7 +53,7 @@ class KeyRanges:
         self._prefixes = {count: KeyEncoder(RowLayout(Schema(schema.columns[:count])))
                           for count in range(1, len(self._key_names))}
 
-    def range_of(self, arguments: RangeArguments) -> KeyRange:
+    def range_of(self, arguments: RangeArguments) -> WantedRange:
         """Raises InvalidArgument."""
         lower, upper, after, prefix, limit, columns = arguments
         if limit is not None:
@@ -66,9 +66,9 @@ class KeyRanges:
             first, end = max(first, least), end if beyond is None else beyond if end is None else min(end, beyond)
         if after is not None:
             if (beyond := self._span(after)[1]) is None:
-                return KeyRange(first, end, 0, names)
+                return WantedRange(first, end, 0, names)
             first = max(first, beyond)
-        return KeyRange(first, end, limit, names)
+        return WantedRange(first, end, limit, names)
 
     def _span(self, key: Any) -> tuple[bytes, bytes | None]:
         """Return the bounds of the encoded keys that begin with these values (R1)."""
@@ -104,7 +104,7 @@ def tuples_in(blocks: Iterable[ColumnBlock]) -> Iterable[tuple[Any, ...]]:
 
 
 def least_key_from(schema: Schema, bound: bytes) -> bytes | None:
-    """Return the least whole key that is not below a KeyRange's bound, or None if there is none."""
+    """Return the least whole key that is not below a WantedRange's bound, or None if there is none."""
     rest, whole = bound, b""
     for position, column in enumerate(schema.key_columns, 1):
         if not column.type.is_binary:
@@ -119,7 +119,7 @@ def least_key_from(schema: Schema, bound: bytes) -> bytes | None:
     return None if (beyond := prefix_end(whole)) is None else least_key_from(schema, beyond)
 
 
-def implied_predicates(schema: Schema, keys: KeyRange) -> tuple[Predicate, ...]:
+def implied_predicates(schema: Schema, keys: WantedRange) -> tuple[Predicate, ...]:
     """Return predicates on the first key columns that hold for all keys of the range, for pruning partitions."""
     if (least := least_key_from(schema, keys.lower)) is None:
         return ()

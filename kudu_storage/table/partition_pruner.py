@@ -36,16 +36,19 @@ class Pruner:
         if self._impossible:
             return False
         start, end = partition.range_start, partition.range_end
-        if start or end:
-            lower, upper = self._range
-            if (upper is not None and start and start >= upper) or (lower is not None and end and end <= lower):
-                return False
+        if (start or end) and not self.may_match_range(start, end):
+            return False
         if (dimensions := self._partitions.dimensions_at(start)) != self._dimensions:
             self._dimensions, self._buckets = dimensions, [self._possible(dimension) for dimension in dimensions]
         for possible, bucket in zip(self._buckets, partition.hash_buckets, strict=True):
             if possible is not None and bucket not in possible:
                 return False
         return True
+
+    def may_match_range(self, start: bytes, end: bytes) -> bool:
+        """Like may_match(), for the encoded bounds of a range. An empty one is open."""
+        lower, upper = self._range
+        return not ((upper is not None and start and start >= upper) or (lower is not None and end and end <= lower))
 
     @cached_property
     def _range(self) -> tuple[bytes | None, bytes | None]:

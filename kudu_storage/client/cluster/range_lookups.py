@@ -3,22 +3,29 @@
  G1  Kudu's servers accept only whole keys as bounds, so each bound becomes the least key that is not below it.
  G2  All tablets are read at one snapshot, which has this client's writes. In a linearizable read, each tablet's leader
      passes a read barrier and then takes its own snapshot: one server's clock may be behind another's last write.
+ G3  The timeout covers the whole call, as for a lookup, and not each batch.
+Runs on the event loop.
 """
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import asyncio
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
-from kudu_storage.table.key_ranges import KeyRange, implied_predicates, least_key_from
+from kudu_storage.table.key_ranges import WantedRange, implied_predicates, least_key_from
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
+# A batch's own timeout gets to expire first, because its error names the cause.
+_GRACE_S: Final = 0.05
 
-async def read_range(cluster: Cluster, table: TableInfo, keys: KeyRange, snapshot: int | None, timeout_s: float,
+
+async def read_range(cluster: Cluster, table: TableInfo, keys: WantedRange, snapshot: int | None, timeout_s: float,
                      is_linearizable: bool) -> list[ColumnBlock]:
     """Raises ClusterError."""
     schema = table.client_schema
@@ -31,10 +38,15 @@ async def read_range(cluster: Cluster, table: TableInfo, keys: KeyRange, snapsho
         upper_key=upper or b"", implied=implied_predicates(schema, keys), limit=keys.limit, read_mode=AT_SNAPSHOT,
         snapshot=snapshot, by_key=True, merges=True, timeout_s=timeout_s, is_linearizable=is_linearizable,
         needs_all_ranges=is_linearizable))
-    blocks = []
+    blocks, deadline, limit = [], Deadline(timeout_s), asyncio.timeout(timeout_s + _GRACE_S)
     try:
-        while (block := await scan.next_batch()) is not None:
-            blocks.append(scan.hand_out(block))
+        async with limit:
+            while (block := await scan.next_batch()) is not None:
+                blocks.append(scan.hand_out(block))
+    except TimeoutError:
+        if limit.expired():
+            raise deadline.expired(f"reading a range of keys in {table.name}") from None
+        raise
     finally:
         await scan.close()
     return blocks

@@ -20,7 +20,7 @@ from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.key_ranges import KeyRange, tuples_in
+from kudu_storage.table.key_ranges import WantedRange, tuples_in
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
@@ -108,7 +108,7 @@ class _GuestScan(OpenScan):
                                path=self._link.directory, advice="a new scanner()")
 
 
-def fetch_range(rows: GuestRows, keys: KeyRange, at: int | None,
+def fetch_range(rows: GuestRows, keys: WantedRange, at: int | None,
                 timeout_s: float | None) -> tuple[tuple[str, ...], Iterable[tuple[Any, ...]]]:
     """Return the names of the columns and the rows of get_range(). A short range takes one request."""
     if at is None:

@@ -45,7 +45,7 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.comparison import check_same
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, Condition
-from kudu_storage.table.key_ranges import KeyRange, tuples_in
+from kudu_storage.table.key_ranges import WantedRange, tuples_in
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
@@ -311,8 +311,8 @@ class TabletService(LogService):
         return () if (row := self.tablet.get(key, None, None)) is None else (row._columns, tuple(row))
 
     def serve_short_range(self, request: GuestRequest, *fields: Any) -> tuple[object, ...]:
-        """It takes the fields of a KeyRange. The result is the names and the rows, or empty if they need a scan."""
-        rows, keys = self.tablet.rows, KeyRange(*fields)
+        """It takes the fields of a WantedRange. The result is the names and the rows, or empty if they need a scan."""
+        rows, keys = self.tablet.rows, WantedRange(*fields)
         rows.require_usable()
         snapshot, view = rows.read_point(rows.latest)
         if (blocks := read_short_range(view, snapshot, keys)) is None:

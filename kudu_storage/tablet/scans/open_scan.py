@@ -13,7 +13,7 @@ from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
-from kudu_storage.table.key_ranges import KeyRange
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
@@ -47,7 +47,7 @@ class Wanted:
     is_descending: bool = False
 
     @classmethod
-    def of_range(cls, keys: KeyRange) -> Wanted:
+    def of_range(cls, keys: WantedRange) -> Wanted:
         """Return the scan that gives the rows of get_range()."""
         return cls(names=None if keys.names is None else list(keys.names), limit=keys.limit, ordered=True,
                    lower=keys.lower, upper=keys.upper)

@@ -17,7 +17,7 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import BlockReader
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.table.key_ranges import KeyRange
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.tablet.scans.short_range import ShortRange, short_range
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
@@ -70,7 +70,8 @@ class ShortScan:
             threads=self._threads, limit=keys.limit, lower=keys.lower, upper=keys.upper)
 
 
-def read_short_range(view: View, snapshot: Snapshot, keys: KeyRange, *, waits: bool = True) -> list[ColumnBlock] | None:
+def read_short_range(view: View, snapshot: Snapshot, keys: WantedRange, *,
+                     waits: bool = True) -> list[ColumnBlock] | None:
     """Return the rows of get_range() if they are few and their blocks are cached, and otherwise None.
 
     Without `waits`, it opens no file and unpacks no block.
@@ -79,7 +80,7 @@ def read_short_range(view: View, snapshot: Snapshot, keys: KeyRange, *, waits: b
     return None if short is None else _reader(view.layout, keys.names, True, waits).read(view, snapshot, short)
 
 
-def read_range(view: View, snapshot: Snapshot, keys: KeyRange) -> Iterable[ColumnBlock]:
+def read_range(view: View, snapshot: Snapshot, keys: WantedRange) -> Iterable[ColumnBlock]:
     """Return the rows of get_range(). Iterating may raise the errors of reading."""
     blocks = read_short_range(view, snapshot, keys)
     return blocks if blocks is not None else TabletScan(

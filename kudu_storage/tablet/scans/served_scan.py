@@ -35,7 +35,7 @@ from kudu_storage._native.scans.short_requests import ShortScans as ShortScans
 from kudu_storage.common.limits import KIB
 from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.predicates import Predicate, key_range
+from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.descending_scan import DescendingScan

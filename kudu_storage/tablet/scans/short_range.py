@@ -99,7 +99,7 @@ class ShortRange:
             raise BlockingIOError
         if len(blocks) < 2:
             return blocks
-        return list(limited(BlockMerge(zip(blocks), reader.schema, key_places, row_count), row_count))
+        return list(limited(BlockMerge([[block] for block in blocks], reader.schema, key_places, row_count), row_count))
 
     def _rowsets(self, view: View) -> list[DiskRowSet]:
         lower, upper = self.lower or b"", self.upper
