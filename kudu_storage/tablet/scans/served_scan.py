@@ -148,8 +148,8 @@ def _reader(layout: RowLayout, projection: ScanColumns, waits: bool) -> BlockRea
 class ShortReader:
     """Reads and encodes a few rows of one projection, without a plan (V4). It belongs to one thread."""
 
-    def __init__(self, reader: BlockReader, places: Sequence[int], form: Form, waits: bool) -> None:
-        self._reader, self._waits = reader, waits
+    def __init__(self, reader: BlockReader, projection: ScanColumns, form: Form, waits: bool) -> None:
+        self._reader, self._waits, self._key_places, places = reader, waits, projection.key_places, projection.places
         self._row_bytes_max = len(places) * _CELL_BYTES_MAX
         self._encoder = (ColumnarEncoder(reader.schema, places=places) if form == "columnar"
                          else RowwiseEncoder(reader.schema, places=places, pad_unixtime=form == "padded"))
@@ -165,6 +165,9 @@ class ShortReader:
             if not isinstance(wanted, list):
                 if reads_resident:      # it gets less, because its blocks are also unpacked
                     set_thread_allowance(RESIDENT_BYTES_MAX // 4)
+                if self._key_places:
+                    return wanted.read_ordered(view, snapshot, self._reader, self._columns, self._key_places,
+                                               waits=self._waits)
                 return wanted.read(view, snapshot, self._reader, self._columns, waits=self._waits)
             if len(wanted) > ROWS_MAX:
                 return None
@@ -196,7 +199,7 @@ def _short_reader(layout: RowLayout, projection: ScanColumns, form: Form, waits:
                   thread: int) -> ShortReader | None:
     """Return the reader of the thread with this identifier, or None if the projection has virtual columns."""
     reader = _reader(layout, projection, waits)
-    return None if reader is None else ShortReader(reader, projection.places, form, waits)
+    return None if reader is None else ShortReader(reader, projection, form, waits)
 
 
 def short_plan(layout: RowLayout, projection: ScanColumns, form: Form, *, reads_resident: bool) -> ShortPlan | None:
@@ -209,7 +212,7 @@ def short_plan(layout: RowLayout, projection: ScanColumns, form: Form, *, reads_
 
 def _short_range(point: ScanPoint, projection: ScanColumns, selection: RowFilter) -> ShortRange | None:
     """Return the selection as a range of keys, if it is no more than that and may be short."""
-    if projection.key_places or point.since is not None:
+    if selection.descending or point.since is not None:
         return None
     return short_selection(projection.schema, selection.predicates, selection.lower, selection.upper, selection.limit)
 
@@ -231,7 +234,7 @@ def only_batch(point: ScanPoint, projection: ScanColumns, selection: RowFilter, 
         return None
     rows = ColumnarResponse(*encoded) if form == "columnar" else RowwiseResponse(*encoded)
     has_last_key = rows.row_count and projection.key_places
-    last_key = _key_of(projection, blocks[0], rows.row_count - 1) if has_last_key else None
+    last_key = _key_of(projection, blocks[-1], len(blocks[-1]) - 1) if has_last_key else None
     hit_bytes, miss_bytes = thread_reads()
     return ScanBatch(False, rows, last_key, cache_hit_bytes=hit_bytes - reads[0],
                      cache_miss_bytes=miss_bytes - reads[1])

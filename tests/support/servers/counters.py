@@ -73,13 +73,14 @@ class Counter:
             self.history.applied(number, count, next(self._clock))
             self._seen = max(self._seen, count)
 
-    def read(self, table: kudu.Table) -> None:
+    def read(self, table: kudu.Table, *, as_range: bool = False) -> None:
         """Add a linearizable lookup of the count to the history."""
         with self._lock:
             number = self.history.invoke(False, next(self._clock))
-        count = table.get(0, timeout=60, linearizable=True)["n"]
+        row = table.get_range(0, 1, timeout=60, linearizable=True)[0] if as_range else table.get(
+            0, timeout=60, linearizable=True)
         with self._lock:
-            self.history.applied(number, count, next(self._clock))
+            self.history.applied(number, row["n"], next(self._clock))
 
     @contextmanager
     def running(self, tables: list[kudu.Table], pause_s: float) -> Iterator[None]:

@@ -302,14 +302,16 @@ def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_only_resident_
     monkeypatch.setattr(served_scan, "RESIDENT_BYTES_MAX", resident_bytes)
     counts: Counter[bool] = Counter()
 
+    def last_key(scanned: Any) -> bytes:
+        return [b"", *filter(None, (response.last_primary_key for response in scanned.responses))][-1]
+
     async def main() -> None:
         _, missed_bytes = thread_reads()
         async with serving(tablet, scanner_time_budget_ms=600_000) as (served, caller):
             for luck in map(random.Random, range(max(80, tries(80)))):      # fewer would seldom reach the loop
                 request, row = random_scan(luck, tablet, moments), luck.randrange(ROWS)
                 scan = request.new_scan_request
-                for name in ("column_predicates", "DEPRECATED_range_predicates", "order_mode", "snap_start_timestamp",
-                             "last_primary_key", "limit"):
+                for name in ("column_predicates", "DEPRECATED_range_predicates", "snap_start_timestamp", "limit"):
                     scan.ClearField(name)
                 if luck.random() < 0.5:
                     scan.limit = luck.choice([0, 1, 30, 256])
@@ -323,6 +325,7 @@ def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_only_resident_
                 for _ in range(2):      # a worker unpacks the blocks, and then the loop reads them
                     found, needed_scanner = await scan_noting_scanner(served, caller, request)
                     assert found.rows == expected.rows, request
+                    assert last_key(found) == last_key(expected)
                     counts[not needed_scanner] += bool(found.rows)
         assert resident_bytes or thread_reads()[1] == missed_bytes
 

@@ -76,6 +76,7 @@ def token_reader(table, mode):
 READERS = {
     "get": lambda table: lambda: prices_of([table.get(1)]),
     "get_many": lambda table: lambda: prices_of(filter(None, table.get_many([1, 2]))),
+    "get_range": lambda table: lambda: prices_of(table.get_range(1, limit=5)),
     "scan": lambda table: lambda: prices_of(table.scanner().read_all_tuples()),
     "count": lambda table: lambda: [price for price in (0, 1, 2) if table.scan(table["price"] == price).count()],
     "token": lambda table: token_reader(table, "latest"),
@@ -227,6 +228,10 @@ def test_a_linearizable_lookup_sees_a_range_that_was_added_a_moment_ago(cluster,
         alterer.add_range_partition({"id": 1}, {"id": 2})
         alterer.alter().insert((1, 1))
         assert read.get(1, linearizable=True) == (1, 1)
+        alterer = client.new_table_alterer(client.table("prices"))
+        alterer.add_range_partition({"id": 2}, {"id": 3})
+        alterer.alter().insert((2, 2))
+        assert read.get_range(linearizable=True) == [(1, 1), (2, 2)]
 
 
 def _replace_at_once(cluster, table):
@@ -252,14 +257,14 @@ def test_the_history_of_clients_that_only_read_is_linearizable(cluster, client, 
     faults = [_replace_at_once, _replace_while_paused, hand_over, SimulatedCluster.kill_leader,
               lambda cluster, table: cluster.partition(cluster.leader(table))] * 2
 
-    def read(pause_s):
+    def read(pause_s, as_range):
         with cluster.connect() as reader:
             opened = reader.table("counter")
             while not ended.wait(pause_s):
-                counter.read(opened)
+                counter.read(opened, as_range=as_range)
 
-    with ThreadPoolExecutor(3) as pool, counter.running([table], pause_s=2):
-        readers = [pool.submit(read, pause_s) for pause_s in (0.1, 0.4, 2)]
+    with ThreadPoolExecutor(6) as pool, counter.running([table], pause_s=2):
+        readers = [pool.submit(read, pause_s, as_range) for pause_s in (0.1, 0.4, 2) for as_range in (False, True)]
         try:
             for fault in rng.sample(faults, len(faults)):
                 fault(cluster, table)

@@ -158,7 +158,10 @@ def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
     A linearizable one sees all that anyone has written or read before it, whatever the faults.
     """
     rng, promises = user.rng, user.promises[table.id]
-    way = rng.choice(("get_many", "get_many", "get_many", "get", "get_object", "contains", "count"))
+    way = rng.choice(("get_many", "get_many", "get_range", "get", "get_object", "contains", "count"))
+    if way == "get_range":
+        _look_up_range(user, table, handle)
+        return
     chosen = rng.choices([*table.rows.keys(), -1, 10**6], k=rng.choice((1, 5, 50)) if way == "get_many" else 1)
     keys = [(key, table.ids.get(key, 0)) if table.has_ids else rng.choice((key, [key], {"key": key})) for key in chosen]
     covered = {key for key in chosen if not table.has_ids or key in table.ids}
@@ -186,6 +189,29 @@ def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
             raise Violation(f"a lookup returns the row of another key\n{table}: {rows} for {chosen}")
         found = {row[0]: row for row in rows if row is not None}
         promises.read.lift(check_rows(user, table, read, columns, list(found.values())))
+
+
+def _look_up_range(user: User, table: Table, handle: kudu.Table) -> None:
+    """It promises what an ordered scan does, unless it is linearizable."""
+    rng, promises = user.rng, user.promises[table.id]
+    first, second, third = sorted(rng.choices(table.rows.keys() or [0], k=3))
+    tests = {"lower": (first, first.__le__), "after": (first, first.__lt__), "prefix": (second, second.__eq__),
+             "upper": (third, third.__gt__)}
+    bounds = rng.sample(list(tests), rng.randrange(3))
+    names, limit = [name for name in handle.schema.names if name != "blob"], rng.choice((None, 1, 20))
+    with user.call("a lookup of a range", table, handle).judged() as call:
+        at = _draw_timestamp(user, table, call)
+        is_linearizable = at is None and not user.run.kudu_hosts and rng.random() < 0.5
+        call.may_read_followers = True
+        if is_linearizable:
+            read = Read("linearizable range", dict(table.rows.known))
+        else:
+            read = _read_at(user, table, "range", at) if at else _read_now(user, table, promises, "range", "snapshot",
+                                                                           "leader")
+        read = replace(read, covers=lambda key: all(tests[name][1](key) for name in bounds), limit=limit, order=1)
+        rows = handle.get_range(**{name: tests[name][0] for name in bounds}, limit=limit, columns=names, at=at,
+                                timeout=call.draw_timeout_s(rng), linearizable=is_linearizable)
+        promises.read.lift(check_rows(user, table, read, names, rows))
 
 
 def look_up_written(user: User, table: Table, handle: kudu.Table, keys: list[int], *, is_linearizable: bool) -> None:
