@@ -14,8 +14,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
 from kudu_storage._native.scans.point_reader import PointReader
 from kudu_storage.client.cluster.addresses import Address
@@ -33,9 +31,7 @@ from kudu_storage.table.key_ranges import WantedRange, implied_predicates
 from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.result import Row
-from kudu_storage.tablet.scans.range_reads import read_range, read_short_range
-from kudu_storage.tablet.scans.tablet_scan import limited
-from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
+from kudu_storage.tablet.scans.range_reads import Blocks, merge_ranges, read_range, read_short_range
 
 if TYPE_CHECKING:
     from kudu_servers.tablet_manager.manager import TabletManager
@@ -151,23 +147,19 @@ class LocalReader:
             return []
         return [readable[one] for one in ids]
 
-    def get_range(self, tablets: list[ReplicatedTablet], keys: WantedRange, *, waits: bool) -> list[ColumnBlock] | None:
+    def get_range(self, tablets: list[ReplicatedTablet], keys: WantedRange, *, waits: bool) -> Blocks | None:
         """Return the rows that these replicas have, in key order, or None for a miss."""
         if len(tablets) < 2:
             return self._read_range(tablets[0], keys, waits) if tablets else None
         schema = self._form.table.schema
-        shown = schema.names if keys.names is None else keys.names
-        names = with_key(schema, shown)
-        sources = []
+        keyed, sources = keys._replace(names=tuple(with_key(schema, keys.names_in(schema)))), []
         for tablet in tablets:
-            if (blocks := self._read_range(tablet, keys._replace(names=tuple(names)), waits)) is None:
+            if (blocks := self._read_range(tablet, keyed, waits)) is None:
                 return None
             sources.append(blocks)
-        merged = BlockMerge(sources, schema.project(names), [names.index(name) for name in self._form.names],
-                            min(keys.limit or BATCH_ROWS, BATCH_ROWS), columns=len(shown))
-        return list(merged if keys.limit is None else limited(merged, keys.limit))
+        return merge_ranges(sources, schema, keys)
 
-    def _read_range(self, tablet: ReplicatedTablet, keys: WantedRange, waits: bool) -> list[ColumnBlock] | None:
+    def _read_range(self, tablet: ReplicatedTablet, keys: WantedRange, waits: bool) -> Blocks | None:
         """L1."""
         rows, tablet_id = tablet.rows, tablet.tablet_id
         if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):

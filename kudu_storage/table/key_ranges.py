@@ -1,7 +1,7 @@
 """The arguments of `get_range()` on every table, which become a range of encoded keys. Pure.
 
-R1  A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
-R2  Every argument that is given narrows the range. A range without keys is no error.
+K1  A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
+K2  Every argument that is given narrows the range. A range without keys is no error.
 """
 from __future__ import annotations
 
@@ -41,6 +41,10 @@ class WantedRange(NamedTuple):
     def is_empty(self) -> bool:
         return self.limit == 0 or (self.upper is not None and self.upper <= self.lower)
 
+    def names_in(self, schema: Schema) -> tuple[str, ...]:
+        """Return the names of the columns to read."""
+        return tuple(schema.names) if self.names is None else self.names
+
 
 class KeyRanges:
     """Checks the arguments, and makes the rows, for one schema of one table. Threads may share it."""
@@ -71,7 +75,7 @@ class KeyRanges:
         return WantedRange(first, end, limit, names)
 
     def _span(self, key: Any) -> tuple[bytes, bytes | None]:
-        """Return the bounds of the encoded keys that begin with these values (R1)."""
+        """Return the bounds of the encoded keys that begin with these values (K1)."""
         encoded, is_whole = self._encoded(key)
         return encoded, encoded + b"\0" if is_whole else prefix_end(encoded)
 

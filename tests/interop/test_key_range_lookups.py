@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 from support.models.key_ranges import KEYS, RangeModel
 from support.real_kudu.oracle import MiniCluster, require_kudu
+from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -47,6 +48,13 @@ def table_of(client, model, hashed=None, ranged=None):
     return create_table(client, f"table {next(NUMBERS)}", model.schema, replicas=1, partitioning=partitioning)
 
 
+def was_read_from_files(table):
+    scanner = table.scanner()
+    scanner.read_all_tuples()
+    metrics = scanner.get_resource_metrics()
+    return metrics["cfile_cache_hit_bytes"] + metrics["cfile_cache_miss_bytes"] > 0
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize(("hashed", "ranged"), [(None, None), (0, -1), (None, 0), (-1, 0)])
 @pytest.mark.parametrize("kind", KEYS)
@@ -61,7 +69,9 @@ def test_ranges_are_those_of_a_sorted_dict_now_and_earlier(place, kind, hashed, 
     table = table_of(client, model, hashed, ranged)
     model.write(table, 400)
     at, earlier = client.latest_observed_timestamp(), dict(model.rows)
-    model.check(table.get_range, 20)
+    model.check(table.get_range, 10)
+    wait_until(lambda: was_read_from_files(table), "a flush")
+    model.check(table.get_range, 10)
     table = table.add_missing_columns({"more": "int64"})
     model.set_columns(table.schema.names)
     model.write(table, 60)
@@ -91,6 +101,14 @@ def test_the_first_columns_select_the_rows_of_a_key_that_is_not_unique(place):
     table.insert_many([{"id": 2}, {"id": 1}, {"id": 2}])
     first, second = table.get_range(prefix=2)
     assert (first["id"], table.get_range(after=first)) == (2, [second])
+
+
+def test_a_page_of_flushed_rows_may_have_a_key_of_many_columns(place):
+    columns = {f"k{number}": "int8 key" for number in range(70)}
+    table, rows = create_table(place[1], f"table {next(NUMBERS)}", columns, replicas=1), [(n,) * 70 for n in range(3)]
+    table.insert_many(rows)
+    wait_until(lambda: was_read_from_files(table), "a flush")
+    assert [table.get_range(limit=2) for _ in range(3)] == [rows[:2]] * 3
 
 
 def test_options_that_cannot_be_met_are_refused(place):

@@ -52,6 +52,8 @@ RECORDED = {
     "cells of a client's row": Counts(54, 0),
     "frame": Counts(90, 2),
     "lookup": Counts(7172, 0),
+    "range": Counts(4004, 0),
+    "short scan": Counts(17404, 0),
     "transaction": Counts(22534, 257),
 }
 
@@ -175,6 +177,20 @@ def test_a_lookup(tablet):
     with as_recorded("lookup"):
         for key in range(OPERATIONS):
             tablet.get(key)
+
+
+@pytest.mark.parametrize("path", ["range", "short scan"])
+def test_a_page_of_flushed_rows(tablet, path):
+    def page(key):
+        if path == "range":
+            return tablet.get_range(key, limit=20)
+        return tablet.scan(tablet[0] >= key, limit=20).ordered().read_all_tuples()
+
+    tablet.flush()
+    assert len(page(0) + page(0)) == 40     # The second read unpacks the blocks.
+    with as_recorded(path):
+        for key in range(100):
+            page(key)
 
 
 def test_a_transaction(tablet):

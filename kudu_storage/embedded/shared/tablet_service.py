@@ -317,7 +317,7 @@ class TabletService(LogService):
         snapshot, view = rows.read_point(rows.latest)
         if (blocks := read_short_range(view, snapshot, keys)) is None:
             return ()
-        return tuple(view.schema.names) if keys.names is None else keys.names, list(tuples_in(blocks))
+        return keys.names_in(view.schema), list(tuples_in(blocks))
 
     def serve_open_scan(self, request: GuestRequest, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""

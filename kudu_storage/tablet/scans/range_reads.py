@@ -9,20 +9,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Final, TypeAlias
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
+from kudu_storage._native.columns.merge import BlockMerge
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_reader import BlockReader
 from kudu_storage.errors import KuduStorageError
+from kudu_storage.schema.schema import Schema
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.tablet.scans.short_range import ShortRange, short_range
-from kudu_storage.tablet.scans.tablet_scan import TabletScan
+from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
+from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.stores.view import View
 
+Blocks: TypeAlias = list[ColumnBlock]
 _READERS_MAX: Final = 256       # that are kept: making one takes longer than reading a short range
 
 
@@ -38,7 +42,7 @@ class _Reader:
         self._key_places = [read.index(name) for name in table.primary_keys()] if is_ordered else None
         self._without_keys = BlockFilter(self._reader.schema, self.schema, ()) if len(read) > len(self.schema) else None
 
-    def read(self, view: View, snapshot: Snapshot, keys: ShortRange) -> list[ColumnBlock] | None:
+    def read(self, view: View, snapshot: Snapshot, keys: ShortRange) -> Blocks | None:
         """Return the rows, or None if they need a TabletScan."""
         try:
             if self._key_places is None:
@@ -70,8 +74,7 @@ class ShortScan:
             threads=self._threads, limit=keys.limit, lower=keys.lower, upper=keys.upper)
 
 
-def read_short_range(view: View, snapshot: Snapshot, keys: WantedRange, *,
-                     waits: bool = True) -> list[ColumnBlock] | None:
+def read_short_range(view: View, snapshot: Snapshot, keys: WantedRange, *, waits: bool = True) -> Blocks | None:
     """Return the rows of get_range() if they are few and their blocks are cached, and otherwise None.
 
     Without `waits`, it opens no file and unpacks no block.
@@ -86,3 +89,11 @@ def read_range(view: View, snapshot: Snapshot, keys: WantedRange) -> Iterable[Co
     return blocks if blocks is not None else TabletScan(
         view.rowsets, view.memrowsets, view.schema, snapshot, columns=keys.names, ordered=True, limit=keys.limit,
         lower=keys.lower or None, upper=keys.upper)
+
+
+def merge_ranges(tablets: Sequence[Blocks], schema: Schema, keys: WantedRange) -> Blocks:
+    """Merge the rows that several tablets have in a range. Their blocks have the columns that with_key() names."""
+    names = with_key(schema, shown := keys.names_in(schema))
+    merged = BlockMerge(tablets, schema.project(names), [names.index(name) for name in schema.primary_keys()],
+                        min(keys.limit or BATCH_ROWS, BATCH_ROWS), columns=len(shown))
+    return list(merged if keys.limit is None else limited(merged, keys.limit))

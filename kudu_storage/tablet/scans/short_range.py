@@ -32,6 +32,7 @@ ROWS_MAX: Final = 256
 # These bound the time that a read spends on deleted rows.
 _SKIPS_MAX: Final = 1024
 _ROWSETS_MAX: Final = 8
+_KEY_COLUMNS_MAX: Final = 64        # that encoded_keys() takes
 _MIN_KEY: Final = attrgetter("min_key")
 
 
@@ -89,7 +90,7 @@ class ShortRange:
                 raise BlockingIOError
             if block := reader.read(rowset.stored_rows(view.layout, waits=waits), snapshot, first, end, most):
                 blocks.append(block)
-                if len(block) == most:
+                if len(block) == most and len(key_places) <= _KEY_COLUMNS_MAX:
                     upper = encoded_keys(block, key_places)[-1]
         for store in view.memory:
             if store.rows.row_count and (found := _first_in_memory(store.rows, columns, snapshot, lower, upper, most)):

@@ -71,8 +71,9 @@ def test_a_local_range_sees_a_partition_and_columns_that_another_client_has_adde
         node.ready(WAIT_S)
         assert table.get_range() == [(1, "one")]
         with type(node.client)(node._home) as other:
-            other.new_table_alterer(other.table("t")).add_range_partition({"id": 10}, {"id": 20}).alter()
-            other.table("t").upsert((11, "eleven"))
+            alterer = other.new_table_alterer(other.table("t"))
+            alterer.add_range_partition({"id": 10}, {"id": 20})
+            alterer.alter().upsert((11, "eleven"))
             assert table.get_range() == [(1, "one"), (11, "eleven")]
             other.table("t").add_missing_columns({"more": "int32"})
         assert table.get_range(0, 10) == [(1, "one")]

@@ -308,7 +308,7 @@ def test_short_ranges_give_what_any_scan_gives_and_the_loop_reads_only_resident_
     async def main() -> None:
         _, missed_bytes = thread_reads()
         async with serving(tablet, scanner_time_budget_ms=600_000) as (served, caller):
-            for luck in map(random.Random, range(max(80, tries(80)))):      # fewer would seldom reach the loop
+            for luck in map(random.Random, range(max(120, tries(120)))):     # fewer would seldom reach the loop
                 request, row = random_scan(luck, tablet, moments), luck.randrange(ROWS)
                 scan = request.new_scan_request
                 for name in ("column_predicates", "DEPRECATED_range_predicates", "snap_start_timestamp", "limit"):
