@@ -89,6 +89,7 @@ def use_everything(tablet):
             session.apply(getattr(tablet, f"new_{kind}")({"id": key} if "delete" in kind else (key, kind)))
     yield outcome_of(session.flush)
     yield tablet.get(2), tablet.get({"id": 2}, at=before), tablet.get_many([1, 6]), tablet.contains(6)
+    yield tablet.get_range(1, 6), tablet.get_range(after=1, limit=1, columns="id", at=before)
     tablet.flush(), tablet.refresh(), tablet.set_history_seconds(3600), tablet.compact()
     yield tablet.count(), tablet.count(before), tablet.checksum(), tablet.table_name
     yield tablet.stats().keys() - {"sharing"}
