@@ -22,7 +22,6 @@ from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.partial_row import StrictRow
-from kudu_storage.table.key_ranges import tuples_in
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.result import Row
 
@@ -127,7 +126,7 @@ class NodeTable(_Lookups, Table):
         if self._is_local(at, linearizable, consistency):
             keys = self._key_ranges.range_of(arguments)
             if (blocks := self._local.get_range(self._local.replicas_for(keys), keys, waits=True)) is not None:
-                return self._key_ranges.rows(keys.names, tuples_in(blocks), True)
+                return self._key_ranges.rows(keys.names, blocks, True)
         return self._get_range(arguments, at, timeout, linearizable or at is None)
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -165,7 +164,7 @@ class AsyncNodeTable(_Lookups, aio.Table):
             if blocks is None and tablets:
                 blocks = await in_thread(lambda: self._local.get_range(tablets, keys, waits=True))
             if blocks is not None:
-                return self._key_ranges.rows(keys.names, tuples_in(blocks), True)
+                return self._key_ranges.rows(keys.names, blocks, True)
         return await self._get_range(arguments, at, timeout, linearizable or at is None)
 
 

@@ -47,7 +47,7 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
-from kudu_storage.table.key_ranges import RangeArguments, tuples_in
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
@@ -314,7 +314,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
                          linearizable: bool) -> list[Row]:
         keys = self._key_ranges.range_of(arguments)
         blocks = await self._range_lookup(self.client.cluster, keys, at, timeout, linearizable)
-        return self._key_ranges.rows(keys.names, tuples_in(blocks), at is None)
+        return self._key_ranges.rows(keys.names, blocks, at is None)
 
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         return type(self)(self.client, await self._add_missing_columns(self.client.cluster, columns, timeout))

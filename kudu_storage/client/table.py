@@ -17,7 +17,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record, UntruncatedRow
 from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.key_ranges import RangeArguments, tuples_in
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.methods import BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
@@ -125,7 +125,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
                    linearizable: bool) -> list[Row]:
         keys = self._key_ranges.range_of(arguments)
         blocks = self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, linearizable))
-        return self._key_ranges.rows(keys.names, tuples_in(blocks), at is None)
+        return self._key_ranges.rows(keys.names, blocks, at is None)
 
     def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0,
                  linearizable: bool = False) -> bool:

@@ -73,7 +73,7 @@ class Transaction(GuardedBlock):
         with self._lock:
             staging, ranges = self._open(), self._backend.key_ranges(self._schema)
             keys = ranges.range_of((lower, upper, after, prefix, limit, columns))
-            return ranges.rows(keys.names, staging.scan(Wanted.of_range(keys)).tuples(), True)
+            return ranges.rows(keys.names, staging.scan(Wanted.of_range(keys)).blocks, True)
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> ScanResult:

@@ -6,7 +6,6 @@ K2  Every argument that is given narrows the range. A range without keys is no e
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from itertools import chain
 from typing import Any, NamedTuple, TypeAlias
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -98,13 +97,15 @@ class KeyRanges:
         return b"".join([encode_key_cell(column, cell, is_last=False) for column, cell in zip(
             self.schema.columns, self._prefixes[len(values)].cells_of(values), strict=False)])
 
-    def rows(self, names: tuple[str, ...] | None, values: Iterable[tuple[Any, ...]], is_latest: bool) -> list[Row]:
-        """Return rows that know their table, as those of a scan do."""
-        return list(map(row_type_of(self._names if names is None else names, self._sources[is_latest]), values))
+    def row_type(self, names: tuple[str, ...] | None, is_latest: bool) -> type[Row]:
+        """Return the type of rows that know their table, as those of a scan do."""
+        return row_type_of(self._names if names is None else names, self._sources[is_latest])
 
-
-def tuples_in(blocks: Iterable[ColumnBlock]) -> Iterable[tuple[Any, ...]]:
-    return chain.from_iterable(map(ColumnBlock.to_tuples, blocks))
+    def rows(self, names: tuple[str, ...] | None, blocks: Iterable[ColumnBlock], is_latest: bool) -> list[Row]:
+        row_type, rows = self.row_type(names, is_latest), []
+        for block in blocks:
+            rows += block.to_rows(row_type)
+        return rows
 
 
 def least_key_from(schema: Schema, bound: bytes) -> bytes | None:

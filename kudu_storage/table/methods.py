@@ -120,7 +120,7 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
     def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
                   limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
                   timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
-        """Return the rows of a range of primary keys, in key order. For a few rows it is faster than `scan()`.
+        """Return the rows of a range of primary keys, in key order. It needs no scanner, so a few rows are cheap.
 
             table.get_range(10, 20)                         # the keys 10 to 19
             table.get_range(after=page[-1], limit=20)       # the next page

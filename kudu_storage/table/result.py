@@ -77,7 +77,7 @@ def object_of(cls: type[_Object], row: Row | None, table: Hashable, schema: Sche
 
 
 def rows_of(block: ColumnBlock, source: Source | None = None) -> list[Row]:
-    return list(map(row_type(block.schema, source), block.to_tuples()))
+    return block.to_rows(row_type(block.schema, source))
 
 
 @lru_cache(maxsize=256)

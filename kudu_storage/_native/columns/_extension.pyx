@@ -3,6 +3,7 @@ from cpython.buffer cimport PyBuffer_FillInfo
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport Py_DECREF, Py_INCREF
+from cpython.tuple cimport PyTuple_SET_ITEM
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.errno cimport EINVAL, EIO, ENOMEM
 from libc.math cimport fabs, isnan, ldexp, signbit
@@ -17,6 +18,7 @@ from kudu_storage._native.base.bits cimport bit_is_set
 from kudu_storage._native.base.byte_buffer cimport ByteBuffer, buffer_append, buffer_free, buffer_reserve, buffer_room
 from kudu_storage._native.base.key_prefix cimport key_prefix
 from kudu_storage._native.base.prefetch cimport CACHE_LINE_BYTES, prefetch
+from kudu_storage._native.base.tuples cimport new_row_tuple
 from kudu_storage._native.columns.arrow_abi cimport ARROW_FLAG_NULLABLE, ArrowArray, ArrowArrayStream
 from kudu_storage._native.columns.integer_bytes cimport read_integer
 from kudu_storage._native.encoding._extension cimport (

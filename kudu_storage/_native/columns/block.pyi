@@ -1,6 +1,7 @@
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime
 from decimal import Decimal
+from typing import Any
 
 from kudu_storage.schema.schema import Schema
 
@@ -35,6 +36,8 @@ class ColumnBlock:
         "surrogateescape", and from_tuples turns them back); bytes for BINARY; Decimal with the column's scale; date;
         aware datetime in UTC; None. A DATE or UNIXTIME_MICROS outside the years 1 to 9999 is an int.
         """
+    def to_rows(self, row_type: type[Any]) -> list[Any]:
+        """Like to_tuples(), as instances of a subclass of tuple that has no state of its own."""
     def cells(self, row: int) -> list[bytes | None]:
         """The raw cells of one row, as they lie in memory."""
 

@@ -374,6 +374,21 @@ cdef class ColumnBlock:
                    for i in range(self.buffers.column_count)]
         return list(zip(*columns)) if columns else [()] * self.buffers.row_count
 
+    def to_rows(self, row_type):
+        cdef list rows, values
+        cdef int32_t i
+        cdef Py_ssize_t row
+        if not issubclass(row_type, tuple):
+            raise InternalError("a row must be a tuple")
+        rows = [new_row_tuple(row_type, self.buffers.column_count) for row in range(self.buffers.row_count)]
+        for i in range(self.buffers.column_count):
+            values = column_values(&self.buffers.columns[i], self.buffers.row_count, self.schema.columns[i])
+            for row in range(self.buffers.row_count):
+                value = values[row]
+                Py_INCREF(value)
+                PyTuple_SET_ITEM(rows[row], i, value)
+        return rows
+
     def cells(self, row):
         cdef int32_t i
         if not 0 <= row < self.buffers.row_count:

@@ -20,7 +20,7 @@ from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.key_ranges import WantedRange, tuples_in
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
@@ -121,7 +121,7 @@ def fetch_range(rows: GuestRows, keys: WantedRange, at: int | None,
     scan = GuestOpener(rows).open_scan(
         ScanRequest(Wanted.of_range(keys), "latest" if at is None else "snapshot", at, None, None, timeout_s))
     with contextlib.closing(scan):
-        return tuple(scan.schema.names), tuples_in(scan.reading().peek_all())
+        return tuple(scan.schema.names), list(scan.reading().tuples())
 
 
 class GuestChangeStream(ChangeStream):

@@ -45,7 +45,7 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.comparison import check_same
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, Condition
-from kudu_storage.table.key_ranges import WantedRange, tuples_in
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
@@ -317,7 +317,7 @@ class TabletService(LogService):
         snapshot, view = rows.read_point(rows.latest)
         if (blocks := read_short_range(view, snapshot, keys)) is None:
             return ()
-        return keys.names_in(view.schema), list(tuples_in(blocks))
+        return keys.names_in(view.schema), [row for block in blocks for row in block.to_tuples()]
 
     def serve_open_scan(self, request: GuestRequest, handle: int, wanted: ScanRequest) -> object:
         """The result is the tablet's schema, the scan's schema, its snapshot's time and the index that it needs."""
