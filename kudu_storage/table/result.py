@@ -59,7 +59,7 @@ class Row(tuple[Any, ...]):
 
 def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
     """Return the Row subclass for this schema."""
-    return _type_of(tuple(schema.names), source)
+    return row_type_of(tuple(schema.names), source)
 
 
 def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
@@ -77,18 +77,18 @@ def object_of(cls: type[_Object], row: Row | None, table: Hashable, schema: Sche
 
 
 def rows_of(block: ColumnBlock, source: Source | None = None) -> list[Row]:
-    return list(map(row_type(block.schema, source), block.to_tuples()))
+    return block.to_rows(row_type(block.schema, source))
 
 
 @lru_cache(maxsize=256)
-def _type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
+def row_type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
     names = {name: position for position, name in enumerate(columns)}
     return type("Row", (Row,), {"__slots__": (), "_names": names, "_columns": columns, "_source": source})
 
 
 def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     """Recreate a row when it is unpickled or copied."""
-    return _type_of(columns, None)(values)
+    return row_type_of(columns, None)(values)
 
 
 @unlisted("blocks")
