@@ -162,7 +162,8 @@ def test_a_removed_node_is_added_again_with_its_files(nodes):
     table = nodes.found()
     nodes["a"].remove("c")
     table.insert((3, "without c"))
-    assert nodes["c"].table("t").get(3, consistency="local") == (3, "without c")
+    # Until the master has deleted its replica, that lags as one that is cut off does.
+    wait_until(lambda: nodes["c"].table("t").get(3, consistency="local") == (3, "without c"))
     run_as_printed(nodes.problem("c", "To add it"))
     assert nodes.keys_on("c") == [0, 1, 2, 3]
 
