@@ -8,7 +8,6 @@ Does blocking I/O, unless told not to wait.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
 from typing import Final, TypeAlias
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -24,6 +23,7 @@ from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.tablet.scans.short_range import ShortRange, short_range
 from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
+from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.view import View
 
 Blocks: TypeAlias = list[ColumnBlock]
@@ -53,7 +53,7 @@ class _Reader:
         return blocks if self._without_keys is None else list(map(self._without_keys.apply, blocks))
 
 
-_reader = lru_cache(_READERS_MAX)(_Reader)
+_reader = schema_cache(_READERS_MAX)(_Reader)
 
 
 class ShortScan:

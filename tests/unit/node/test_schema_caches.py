@@ -26,6 +26,7 @@ def derived_objects():
 def read_in_all_ways(table):
     table.upsert({"id": 1, "value": "one"})
     assert table.get(1)["value"] == table.get_many([1, 2])[0]["value"] == "one"
+    assert table.get_range(0, 9) == [(1, "one", *[None] * (len(table.schema) - 2))]
     assert len(table.scanner().read_all_tuples()) == table.count() == 1
     assert len(table.scanner().add_predicate(table["id"] == 1).read_all_tuples()) == 1
 
