@@ -10,6 +10,7 @@ import _thread
 import os
 import sys
 import threading
+import time
 from collections.abc import Callable
 
 from kudu_storage._native.base.step_lock import Gate, StepEvent
@@ -94,6 +95,39 @@ class Timer(Thread):
 
     def cancel(self) -> None:
         self._cancelled.release()
+
+
+class IdleTimer:
+    """Calls a function once `restart()` has not been called for `interval_s`. It has a thread only until then."""
+
+    def __init__(self, interval_s: float) -> None:
+        self._interval_s = interval_s
+        self._due_at = 0.0
+        self._is_running = False
+        self._cancelled = Gate()
+
+    def restart(self, function: Callable[[], object]) -> bool:
+        """Return False if no thread can be started. Callers take turns, and all give the same function."""
+        self._due_at = time.monotonic() + self._interval_s
+        if not self._is_running:
+            self._is_running = True
+            try:
+                start_thread(lambda: self._run(function))
+            except RuntimeError:
+                self._is_running = False
+                return False
+        return True
+
+    def cancel(self) -> None:
+        """End the timer for good. This does not wait for a call that has begun."""
+        self._cancelled.release()
+
+    def _run(self, function: Callable[[], object]) -> None:
+        while not self._cancelled.wait(self._due_at - time.monotonic()):
+            if time.monotonic() >= self._due_at:
+                self._is_running = False        # First, so that the call follows any restart() that found it running.
+                function()
+                return
 
 
 def system_ident() -> int:

@@ -39,7 +39,7 @@ def outcomes_of(table: TableInfo, operations: RowRequest, written: Written) -> O
     refused = sorted(one for one in written.refused if one.message != NOT_APPLIED) or sorted(written.refused)
     keys = _keys_of(table, operations.batch, [one.position for one in refused])
     for one, key in zip(refused, keys, strict=True):
-        outcomes[one.position] = _row_error(table, one, key, operations.members[one.position].kind)
+        outcomes[one.position] = _row_error(table, one, key, operations.kinds[one.position])
     for lost in written.lost:
         outcomes.update(dict.fromkeys(lost.positions, lost.error))
     return {0: outcomes[min(outcomes)]} if operations.is_atomic and outcomes else outcomes

@@ -40,7 +40,7 @@ from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
-from kudu_storage.embedded.write_path import write_operations, write_record
+from kudu_storage.embedded.write_path import write_operations, write_row
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -108,6 +108,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     """
 
     _new_operation: Callable[..., WriteOperation]
+    _takes_plain_rows = True
 
     def __init__(self, backend: TabletBackend, *_former: None) -> None:
         self.path = backend.path
@@ -539,11 +540,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             raise self._refusal("transaction()")
         return Transaction(self, self._writable, None if timeout is None else seconds(timeout))
 
-    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> None:
-        if type(record) is tuple or type(record) is dict:       # They need no confirmation.
-            write_record(self._backend, kind, record, expect, timeout)
-        else:
-            super()._write(kind, record, expect, timeout)
+    def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
+        return write_row(self._backend, operation, timeout)
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
@@ -563,7 +561,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         backend = self._backend
         if not operations.is_atomic:
-            return write_operations(backend, backend.writer(), operations, timeout)
+            return write_operations(backend, operations, timeout)
         with backend.limited(timeout):
             while True:
                 try:
@@ -731,6 +729,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if self.closed:
             raise TabletClosed("the tablet is closed", advice="Tablet.open(), or kudu_storage.backup_directory()")
         if not self._is_read_only:
+            with contextlib.suppress(KuduStorageError):     # The copy is valid without the COMMITs that wait, too.
+                self.log.flush()
             self.log._record_end()
         return back_up_tablets(self._backend.roots, [self.tablet_id], path, progress)
 

@@ -1,6 +1,6 @@
 """The path of a write to an embedded tablet, from `Tablet.insert()` to its outcome. The caller's thread does all of it.
 
-1. Match the record with the columns, and check that it has its key.
+1. Match the record with the columns, and check that it has its key (`Tablet._checked_operation()`).
 2. Get the leader from the backend. That fails if the tablet is closed, has failed or is read-only.
 3. Encode the row into a batch, which checks its values. `insert_many()` and `AsyncTablet` bring a batch of many rows.
 4. Append: the leader waits for memory, decides any conditions, assigns the OpId and the timestamp, and queues the batch
@@ -14,39 +14,42 @@ Sessions, frames and transactions fill their own batches, and take the same step
 """
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
-from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import values_of
-from kudu_storage.table.operations import Record
+from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
-from kudu_storage.tablet.writes.leader import AnyLeader
+from kudu_storage.table.row_writes import Outcomes, RowRequest
 
 
-def write_record(backend: TabletBackend, kind: RowOp, record: Record, expect: Mapping[str, Any] | None,
-                 timeout: Duration | None) -> None:
-    """Write one row, beginning with steps 1 to 3. Raises its error if it is rejected."""
-    operation = with_its_key(backend.new_operation(kind, record, expect))
-    leader = backend.writer()
-    operations = RowRequest(leader.new_batch(operation.schema))
-    operations.add(operation)
-    if isinstance(outcome := write_operations(backend, leader, operations, timeout).get(0), Exception):
-        raise outcome
+def write_row(backend: TabletBackend, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
+    """Take steps 2 to 7 for one row. Returns the sums of an increment. Raises the row's error if it is rejected."""
+    leader, schema = backend.writer(), operation._schema
+    batch = leader.new_batch(schema)
+    batch.add(operation.kind, operation.values)
+    if operation._condition is not None:
+        batch.conditions = {0: operation._condition}
+    if timeout is None:
+        written = leader.write_and_wait(batch, None)
+    else:
+        with backend.limited(timeout_s := seconds(timeout)):
+            written = leader.write_and_wait(batch, timeout_s)
+    if written.failures:
+        raise row_errors(schema, written.failures, operation.kind, written.values)[0]
+    if operation._changes is not None:
+        operation._changes.confirm()
+    return values_of(schema, written.values[0]) if operation._condition is not None and written.values else None
 
 
-def write_operations(backend: TabletBackend, leader: AnyLeader, operations: RowRequest, timeout: Duration | None
-                     ) -> Outcomes:
-    """Take steps 4 to 7. Raises the errors of a session's flush, but keeps nothing for a retry."""
-    batch, schema = operations.batch, operations.members[0].schema
+def write_operations(backend: TabletBackend, operations: RowRequest, timeout: Duration | None) -> Outcomes:
+    """Take steps 2 and 4 to 7 for many rows. Raises the errors of a session's flush, but keeps nothing for a retry."""
+    leader, batch, schema = backend.writer(), operations.batch, operations.schema
     batch.conditions = operations.conditions or None
     with backend.limited(timeout_s := seconds(timeout)):
-        appended = leader.write(batch, timeout_s)
-        written = leader.wait(appended, timeout_s)
+        written = leader.write_and_wait(batch, timeout_s)
     outcomes: Outcomes = {position: values_of(schema, cells) for position, cells in written.values.items()}
     if failures := written.failures:
         errors = row_errors(schema, failures, operations.kinds, written.values)

@@ -368,8 +368,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
 
     async def _send_list(self, rows: RowList, timeout: Duration | None) -> int:
         pacer = Pacer()
-        for record in rows.records:
-            rows.encode(record)
+        for _ in rows.encoding():
             if pacer.is_due():
                 await pacer.pause()
         if keys := rows.unchanged_keys():       # For a write, None stands for the table's default timeout.

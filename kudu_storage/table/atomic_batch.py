@@ -54,7 +54,8 @@ class _Batch(Generic[_Done]):
             self._given_count -= 1
             return
         if operations is None:
-            operations = self._operations = RowRequest(self._table._new_batch(operation.schema), is_atomic=True)
+            operations = self._operations = RowRequest(self._table._new_batch(operation.schema), operation.schema,
+                                                       is_atomic=True)
         if operations.batch.size_bytes >= BATCH_BYTES or operations.batch.count >= WRITE_ROWS_MAX:
             raise not_atomic(TOO_LARGE)
         if operations.members and operations.members[0].schema != operation.schema:

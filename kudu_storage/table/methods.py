@@ -161,7 +161,7 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         raise NotImplementedError
 
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
-        operations = RowRequest(self._new_batch(operation.schema))
+        operations = RowRequest(self._new_batch(operation.schema), operation.schema)
         operations.add(operation)
         return self._write_alone(operations, timeout)
 
@@ -226,8 +226,8 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         return self._write_list(RowList(self, RowOp.DELETE, records), timeout)
 
     def _write_list(self, rows: RowList, timeout: Duration | None) -> int:
-        for record in rows.records:
-            rows.encode(record)
+        for _ in rows.encoding():
+            pass
         if keys := rows.unchanged_keys():
             rows.skip_unchanged(self.get_many(keys, timeout=timeout))
         with rows.writing():

@@ -43,25 +43,38 @@ class RowList:
         rows._unchanged, rows._is_alone = [operation], True
         return rows
 
-    def encode(self, record: Any) -> None:
-        """Add the next record to the requests. Raises what a write of that row alone would raise for its values."""
-        try:
-            operation = self._table._checked_operation(
-                self._kind, key_as_record(record) if self._kind is RowOp.DELETE else record)
-            if operation._changes is not None and operation._is_needless:
-                self._unchanged.append(operation)
-            else:
-                self._add(operation)
-        except Exception as error:
-            error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
-            raise
-        self._encoded_count += 1
+    def encoding(self) -> Iterator[None]:
+        """Add the records to the requests, one in each step. Raises what a write of a row alone would raise for its
+        values.
+        """
+        table, kind, is_delete = self._table, int(self._kind), self._kind is RowOp.DELETE
+        may_alter = isinstance(self.records, Iterator)      # Its code may change the schema between two rows.
+        last: RowRequest | None = None                      # the request that a plain row can join without an operation
+        for record in self.records:
+            try:
+                if is_delete:
+                    record = key_as_record(record)
+                if (last is not None and len(last.kinds) < _REQUEST_ROWS_MAX
+                        and last.batch.size_bytes < _REQUEST_BYTES_MAX
+                        and not (may_alter and table._write_schema is not last.schema)
+                        and last.batch.add_plain(kind, record)):
+                    last.kinds.append(kind)
+                elif (operation := table._checked_operation(self._kind, record))._is_needless:
+                    self._unchanged.append(operation)
+                else:
+                    self._add(operation)
+                    last = self.requests[-1] if table._takes_plain_rows else None
+            except Exception as error:
+                error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
+                raise
+            self._encoded_count += 1
+            yield
 
     def _add(self, operation: WriteOperation) -> None:
-        last = self.requests[-1] if self.requests else None
-        if last is None or last.members[0].schema is not operation.schema \
-                or len(last.members) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
-            self.requests.append(last := RowRequest(self._table._new_batch(operation.schema)))
+        last, schema = self.requests[-1] if self.requests else None, operation.schema
+        if last is None or last.schema is not schema \
+                or len(last.kinds) >= _REQUEST_ROWS_MAX or last.batch.size_bytes >= _REQUEST_BYTES_MAX:
+            self.requests.append(last := RowRequest(self._table._new_batch(schema), schema))
         last.add(operation)
 
     def unchanged_keys(self) -> list[tuple[Any, ...]]:
@@ -93,7 +106,7 @@ class RowList:
 
     def count(self, request: RowRequest, outcomes: Outcomes) -> None:
         """Record a request's outcomes. Raises the error of a row whose outcome is unknown."""
-        self.written_count += len(request.members) - len(outcomes)
+        self.written_count += len(request.kinds) - len(outcomes)
         for _, outcome in sorted(outcomes.items()):
             if isinstance(outcome, RowError) and not self._is_alone:
                 self._errors.append(outcome)

@@ -7,6 +7,7 @@ from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
@@ -24,29 +25,31 @@ Outcomes = dict[int, KuduStorageError | dict[str, Any]]
 class RowRequest:
     """The operations of one write request, which were created with one schema."""
 
-    __slots__ = ("batch", "conditions", "is_atomic", "members")
+    __slots__ = ("batch", "changes", "conditions", "is_atomic", "kinds", "members", "schema")
 
-    def __init__(self, batch: RowBatch, *, is_atomic: bool = False) -> None:
-        self.batch, self.is_atomic = batch, is_atomic
-        self.members: list[WriteOperation] = []
+    def __init__(self, batch: RowBatch, schema: Schema, *, is_atomic: bool = False) -> None:
+        self.batch, self.schema, self.is_atomic = batch, schema, is_atomic
+        self.kinds: list[int] = []
         self.conditions: dict[int, Condition] = {}      # by position
+        self.changes: dict[int, Changes] = {}           # of objects that were read, by position
+        self.members: list[WriteOperation] = []         # only if it is atomic, for a tablet's transaction
 
     def add(self, operation: WriteOperation) -> None:
         """Raises InvalidArgument if a value does not fit, in which case nothing is added."""
         self.batch.add(operation.kind, operation.values)
         if operation._condition is not None:
-            self.conditions[len(self.members)] = operation._condition
-        self.members.append(operation)
+            self.conditions[len(self.kinds)] = operation._condition
+        if operation._changes is not None:
+            self.changes[len(self.kinds)] = operation._changes
+        if self.is_atomic:
+            self.members.append(operation)
+        self.kinds.append(operation.kind)
 
     def confirm(self, outcomes: Outcomes) -> None:
         """Tell the objects whose changes were written."""
-        for position, operation in enumerate(() if self.is_atomic and outcomes else self.members):
-            if operation._changes is not None and position not in outcomes:
-                operation._changes.confirm()
-
-    @property
-    def kinds(self) -> list[int]:
-        return [operation.kind for operation in self.members]
+        for position, changes in () if self.is_atomic and outcomes else self.changes.items():
+            if position not in outcomes:
+                changes.confirm()
 
 
 class NewOperations(Generic[_Operation]):
@@ -111,6 +114,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
     """What every table has. The writes of a blocking table wait, and those for asyncio return an awaitable."""
 
     _is_read_only = False
+    _takes_plain_rows = False       # whether a row's values need no checks but those of RowBatch.add_plain()
 
     def _refusal(self, what: str) -> KuduStorageError:
         """Return the error of a read-only table."""
@@ -244,10 +248,10 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
 
 def with_its_key(operation: WriteOperation) -> WriteOperation:
     """Return a tablet's operation. If it lacks its key, raise InvalidArgument, as a cluster's table does."""
-    for column, value in zip(operation.schema.columns, operation.values, strict=True):
+    for position, column in enumerate(operation._schema.columns):
         if not column.is_key:
             break
-        if value is UNSET and not column.auto_incrementing:
+        if operation.values[position] is UNSET and not column.auto_incrementing:
             raise InvalidArgument(f"the row does not set every primary key column: {operation!r}",
                                   advice=", ".join(operation.schema.primary_keys()))
     return operation

@@ -162,7 +162,7 @@ class WriteQueue:
         if (request := self._open) is not None and _takes(request, operation, timeout_s):
             request.operations.add(operation)
             return self._new_future(request)
-        operations = RowRequest(self._new_batch(operation.schema))
+        operations = RowRequest(self._new_batch(operation.schema), operation.schema)
         operations.add(operation)
         return self.write_alone(operations, timeout_s)
 
@@ -324,13 +324,14 @@ class WriteQueue:
 
 def _takes(request: _Request, operation: WriteOperation, timeout_s: float | None) -> bool:
     operations = request.operations
-    return (request.timeout_s == timeout_s and operations.members[0].schema is operation.schema
+    return (request.timeout_s == timeout_s and operations.schema is operation.schema
             and operations.batch.size_bytes < BATCH_BYTES_MAX and operations.batch.count < WRITE_ROWS_MAX)
 
 
 def _still_wanted(request: _Request) -> _Request:
     """Leave out the rows that were given up. The others keep their encoding, since a value may have changed since."""
-    _, rows, indirect = request.operations.batch.encoded()
+    given = request.operations
+    _, rows, indirect = given.batch.encoded()
     positions = [position for position, future in enumerate(request.futures) if not future.done()]
     marks = [(0, 0, 0), *request.marks]
     kept_rows, kept_indirect = bytearray(), bytearray(len(indirect))        # Cells refer to its offsets.
@@ -338,10 +339,10 @@ def _still_wanted(request: _Request) -> _Request:
         (_, row_first, first), (_, row_end, end) = marks[position:position + 2]
         kept_rows += rows[row_first:row_end]
         kept_indirect[first:end] = indirect[first:end]
-    kept = RowRequest(request.operations.batch.restored(len(positions), bytes(kept_rows), bytes(kept_indirect)))
-    kept.members = [request.operations.members[position] for position in positions]
-    conditions = request.operations.conditions
-    kept.conditions = {new: conditions[old] for new, old in enumerate(positions) if old in conditions}
+    kept = RowRequest(given.batch.restored(len(positions), bytes(kept_rows), bytes(kept_indirect)), given.schema)
+    kept.kinds = [given.kinds[position] for position in positions]
+    kept.conditions = {new: given.conditions[old] for new, old in enumerate(positions) if old in given.conditions}
+    kept.changes = {new: given.changes[old] for new, old in enumerate(positions) if old in given.changes}
     return _Request(kept, [request.futures[position] for position in positions], [], request.timeout_s)
 
 

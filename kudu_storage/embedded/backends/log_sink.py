@@ -2,6 +2,8 @@
 
 G1  A term, with this server's vote for itself, is durable before its first operation is queued.
 G2  The server leads without asking a peer only if it is the configuration's only voter.
+G3  A COMMIT gets no sync of its own while writes go on. In a log that syncs each group, it is written with the next
+    operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation.
 """
 from __future__ import annotations
 
@@ -9,12 +11,13 @@ import contextlib
 from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.background.threads import IdleTimer
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
@@ -23,6 +26,11 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.ports import LogToken
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_batches import entry_bytes
+from kudu_storage.wal.options import FSYNC
+
+COMMIT_DELAY_S: Final = 0.2
+_COMMIT: Final = 2      # in kudu.log.LogEntryTypePB
 
 
 class Closable(Protocol):
@@ -45,6 +53,8 @@ class WalSink:
         # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
         self._commits: deque[tuple[LogToken | None, bytes]] = deque()
         self._commits_lock = StepLock("appending a COMMIT to the log")
+        self._is_lazy = log._backend.writable().options.durability == FSYNC       # G3
+        self._timer = IdleTimer(COMMIT_DELAY_S)
 
     def lead(self) -> int:
         metadata = read_consensus_metadata(self._cmeta_path)
@@ -79,13 +89,19 @@ class WalSink:
         # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
         with uninterrupted, self._commits_lock:
             self._forget_written()
-            self._commits.append((self._append(message), message))
+            is_lazy = self._is_lazy and self._timer.restart(self._hurry_commits)
+            self._commits.append((self._append(message, is_lazy), message))
+
+    def _hurry_commits(self) -> None:
+        """Have the log write the COMMITs that wait, and those that were lost with an operation that did not fit."""
+        with contextlib.suppress(KuduStorageError), self._commits_lock:
+            if self._is_lazy:
+                self._append_lost()
+                self.log.writer.hurry()
 
     def sync(self) -> None:
         with uninterrupted, self._commits_lock:
-            # Again those that found no space, or took no place in the queue.
-            self._commits = deque((self._append(message) if _is_lost(token) else token, message)
-                                  for token, message in self._commits)
+            self._append_lost()
             waited_for = [token for token, _ in self._commits]
         self.log.flush()
         for token in waited_for:
@@ -97,15 +113,21 @@ class WalSink:
     def set_schema(self, schema: Schema, version: int) -> None:
         self.log.set_schema(schema, version)
 
-    def _append(self, message: bytes) -> LogToken | None:
+    def _append(self, message: bytes, is_lazy: bool = False) -> LogToken | None:
+        writer, entry = self.log.writer, entry_bytes(_COMMIT, message)
         try:
             try:
-                return self.log.append_commit(message)
+                return writer.append_entries(entry, lazy=is_lazy)
             except LogBackpressure:
                 self.log.flush()
-                return self.log.append_commit(message)
+                return writer.append_entries(entry, lazy=is_lazy)
         except (NoSpace, LogPoisoned):
             return None
+
+    def _append_lost(self) -> None:
+        """Append again the COMMITs that found no space, or took no place in the queue."""
+        self._commits = deque((self._append(message) if _is_lost(token) else token, message)
+                              for token, message in self._commits)
 
     def _forget_written(self) -> None:
         """Forget the COMMITs that are written. Append a lost one again, at most one in each call."""
@@ -149,6 +171,11 @@ class WalSink:
     def close(self) -> None:
         with uninterrupted:
             try:
+                self._timer.cancel()
+                with contextlib.suppress(KuduStorageError), self._commits_lock:     # A lost COMMIT is no error (G3).
+                    self._is_lazy = False
+                    self._append_lost()
+                    self.log.writer.flush()
                 with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
                     self._read_times.close()
                 self.log.close()

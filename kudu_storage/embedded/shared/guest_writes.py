@@ -108,6 +108,9 @@ class GuestLeader:
         self.wait_oldest(timeout)
         return self.append(batch, after)
 
+    def write_and_wait(self, batch: RowBatch, timeout: float | None) -> GuestOperation:
+        return self.wait(self.write(batch, timeout), timeout)
+
     def oldest(self) -> GuestOperation | None:
         return self._last
 

@@ -12,7 +12,7 @@ T9  A schema change is an ordinary operation, except that nothing else is in fli
     empty when it is appended. So a row is applied with the layout that decoded it, and a MemRowSet has one layout. The
     change is in the superblock before its COMMIT is queued, and in segment headers from then on.
 T10 Each step is atomic with respect to signals: it runs in an `uninterrupted` block. Waits for the log are outside
-    those blocks, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
+    those blocks or `interruptible`, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
 T11 A write with conditions, or to a table with a version column, is decided under `_order` (resolver.py). It is lost
     if an operation that it was decided on is lost for lack of space.
 T12 A write with a row above the size limits is decided too, so that row is logged as one that every replay rejects. No
@@ -343,6 +343,24 @@ class SoleLeader:
                 return self.append(batch, after)
             except LogBackpressure:
                 self.wait_oldest(timeout)
+
+    def write_and_wait(self, batch: RowBatch, timeout: float | None) -> InFlight:
+        """Like wait(write()), in one `uninterrupted` block. Each costs system calls for every signal handler."""
+        self.wait_for_room(timeout)
+        with uninterrupted:
+            while True:
+                try:
+                    operation = self.append(batch)
+                    break
+                except LogBackpressure:
+                    with interruptible:
+                        self.wait_oldest(timeout)
+            try:
+                with interruptible:
+                    operation.token.wait(timeout)
+            except NoSpace:
+                pass        # settle() raises it, and forgets the operation.
+            return self.settle(operation)
 
     def wait_oldest(self, timeout: float | None = None) -> None:
         """Wait until the oldest operation in flight is acknowledged, or the entire queue is written.

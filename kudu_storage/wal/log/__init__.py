@@ -320,8 +320,6 @@ class Log(LogAppender):
     def append_commit(self, *messages: Any) -> Append:
         """Queue kudu.consensus.CommitMsg messages, or their bytes, as one batch. The token has the last operation's id.
         """
-        if len(messages) == 1 and type(messages[0]) is bytes and self._writer and not self._waits_for_room:
-            return self._writer.append_entries(entry_bytes(2, messages[0]))     # as after each write of a tablet
         return self._append_typed("append_commit()", 2, messages, False)
 
     def _append_typed(self, what: str, kind: int, messages: tuple[Any, ...], replace: bool) -> Append:
