@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Never, Self
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows.request import RowBatch, plain_cells
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
@@ -540,8 +540,18 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             raise self._refusal("transaction()")
         return Transaction(self, self._writable, None if timeout is None else seconds(timeout))
 
+    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> None:
+        if expect is None and (cells := plain_cells(record, schema := self._backend.known_schema)) is not None:
+            write_row(self._backend, schema, kind, cells, None, timeout)
+        else:
+            super()._write(kind, record, expect, timeout)
+
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
-        return write_row(self._backend, operation, timeout)
+        sums = write_row(self._backend, operation.schema, operation.kind, operation.values, operation._condition,
+                         timeout)
+        if operation._changes is not None:
+            operation._changes.confirm()
+        return sums
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:

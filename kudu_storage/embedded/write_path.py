@@ -1,6 +1,7 @@
 """The path of a write to an embedded tablet, from `Tablet.insert()` to its outcome. The caller's thread does all of it.
 
-1. Match the record with the columns, and check that it has its key (`Tablet._checked_operation()`).
+1. Match the record with the columns, and check that it has its key. `plain_cells()` does that for an ordinary tuple or
+   dict, and a `WriteOperation` for any other record. Only the latter raises errors.
 2. Get the leader from the backend. That fails if the tablet is closed, has failed or is read-only.
 3. Encode the row into a batch, which checks its values. `insert_many()` and `AsyncTablet` bring a batch of many rows.
 4. Append: the leader waits for memory, decides any conditions, assigns the OpId and the timestamp, and queues the batch
@@ -14,34 +15,34 @@ Sessions, frames and transactions fill their own batches, and take the same step
 """
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
-from kudu_storage.table.conditions import values_of
-from kudu_storage.table.operations import WriteOperation
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 
 
-def write_row(backend: TabletBackend, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
+def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence[Any], condition: Condition | None,
+              timeout: Duration | None) -> dict[str, Any] | None:
     """Take steps 2 to 7 for one row. Returns the sums of an increment. Raises the row's error if it is rejected."""
-    leader, schema = backend.writer(), operation._schema
+    leader = backend.writer()
     batch = leader.new_batch(schema)
-    batch.add(operation.kind, operation.values)
-    if operation._condition is not None:
-        batch.conditions = {0: operation._condition}
+    batch.add(kind, cells)
+    if condition is not None:
+        batch.conditions = {0: condition}
     if timeout is None:
         written = leader.write_and_wait(batch, None)
     else:
         with backend.limited(timeout_s := seconds(timeout)):
             written = leader.write_and_wait(batch, timeout_s)
     if written.failures:
-        raise row_errors(schema, written.failures, operation.kind, written.values)[0]
-    if operation._changes is not None:
-        operation._changes.confirm()
-    return values_of(schema, written.values[0]) if operation._condition is not None and written.values else None
+        raise row_errors(schema, written.failures, kind, written.values)[0]
+    return values_of(schema, written.values[0]) if condition is not None and written.values else None
 
 
 def write_operations(backend: TabletBackend, operations: RowRequest, timeout: Duration | None) -> Outcomes:

@@ -8,7 +8,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Literal
 
-from kudu_storage._native.rows.request import UNSET, plain_cells
+from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Changes
@@ -44,7 +44,12 @@ class WriteOperation:
             self.values: list[Any] = list(record)
             return
         if type(record) is dict:
-            self.values = plain_cells(record, schema._index) or self._unusual_cells(record)
+            values = self.values = [UNSET] * len(schema.columns)
+            for name, value in record.items():
+                if type(value) is float and value != value:
+                    warn_of_nan(schema, name, value)
+                position = schema.find(name)
+                values[self._position(name) if position is None else position] = value
             return
         if record is not None and type(record) is not tuple:
             if _table is not None and type(record := prepared(record, kind, schema, _table, expect)) is Changes:
@@ -61,15 +66,6 @@ class WriteOperation:
         if len(record) > len(schema):
             raise InvalidArgument(f"the record has {len(record)} values for {len(schema)} columns")
         self.values = [*record, *[UNSET] * (len(schema) - len(record))]
-
-    def _unusual_cells(self, record: dict[Any, Any]) -> list[Any]:
-        """Return the values of a dict that has a NaN, or a key that is a position or unknown."""
-        values = [UNSET] * len(self._schema)
-        for name, value in record.items():
-            if type(value) is float and value != value:
-                warn_of_nan(self._schema, name, value)
-            values[self._position(name)] = value
-        return values
 
     @property
     def schema(self) -> Schema:
@@ -90,7 +86,7 @@ class WriteOperation:
             if position is None:
                 raise InvalidArgument(f"no column named {column!r}", advice=f"one of {', '.join(self._schema.names)}")
             return position
-        return bounded(column, "a column's position", 0, len(self._schema) - 1)
+        return bounded(column, "a column's position", 0, len(self.values) - 1)
 
     def __repr__(self) -> str:
         expecting = "" if self._condition is None else f" expecting {self._expected()}"

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
+from kudu_storage._native.rows.request import plain_cells
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
 from kudu_storage.schema.records import is_object
@@ -57,7 +58,8 @@ class RowList:
                 if (last is not None and len(last.kinds) < _REQUEST_ROWS_MAX
                         and last.batch.size_bytes < _REQUEST_BYTES_MAX
                         and not (may_alter and table._write_schema is not last.schema)
-                        and last.batch.add_plain(kind, record)):
+                        and (cells := plain_cells(record, last.schema)) is not None):
+                    last.batch.add(kind, cells)
                     last.kinds.append(kind)
                 elif (operation := table._checked_operation(self._kind, record))._is_needless:
                     self._unchanged.append(operation)

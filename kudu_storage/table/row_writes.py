@@ -114,7 +114,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
     """What every table has. The writes of a blocking table wait, and those for asyncio return an awaitable."""
 
     _is_read_only = False
-    _takes_plain_rows = False       # whether a row's values need no checks but those of RowBatch.add_plain()
+    _takes_plain_rows = False       # whether a row's values need no checks but those of plain_cells() and RowBatch
 
     def _refusal(self, what: str) -> KuduStorageError:
         """Return the error of a read-only table."""
@@ -248,10 +248,10 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
 
 def with_its_key(operation: WriteOperation) -> WriteOperation:
     """Return a tablet's operation. If it lacks its key, raise InvalidArgument, as a cluster's table does."""
-    for position, column in enumerate(operation._schema.columns):
+    for column, value in zip(operation.schema.columns, operation.values, strict=True):
         if not column.is_key:
             break
-        if operation.values[position] is UNSET and not column.auto_incrementing:
+        if value is UNSET and not column.auto_incrementing:
             raise InvalidArgument(f"the row does not set every primary key column: {operation!r}",
                                   advice=", ".join(operation.schema.primary_keys()))
     return operation

@@ -30,11 +30,6 @@ class RowBatch:
 
         Raises InvalidArgument naming the column; then nothing was added.
         """
-    def add_plain(self, op: int, record: object) -> bool:
-        """Like add(), for a tuple, or a dict that plain_cells() takes, which sets the whole key.
-
-        Returns False for any other record, which needs a WriteOperation; then nothing was added.
-        """
     def encoded(self) -> tuple[int, bytes, bytes]:
         """Return the number of operations, and the two byte strings of their RowOperationsPB."""
     def restored(self, count: int, rows: bytes, indirect_data: bytes) -> RowBatch:
@@ -56,7 +51,11 @@ class RowBatch:
         """Take back what was added since mark()."""
     def mark(self) -> tuple[int, int, int]: ...
 
-def plain_cells(record: dict[Any, Any], positions: dict[str, int]) -> list[Any] | None:
-    """Return a dict's values in column order. Returns None if a key is not the name of a column, or a value is NaN."""
+def plain_cells(record: object, schema: Schema) -> Sequence[Any] | None:
+    """Return the values of a tuple or a dict in column order, for RowBatch.add().
+
+    Returns None for a record that needs a WriteOperation: another type, a tuple that is too long, a dict with a NaN or
+    with a key that names no column, or a record without its whole primary key.
+    """
 
 UNSET: object

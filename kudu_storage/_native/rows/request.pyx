@@ -96,13 +96,26 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
     return is_unfit or (key_bytes > key_bytes_max and head.data[0] in _INSERTS)
 
 
-cpdef list plain_cells(dict record, dict positions):
-    cdef list cells = [_UNSET] * len(positions)
-    for name, value in record.items():
-        position = positions.get(name)
-        if position is None or (type(value) is float and value != value):
+def plain_cells(record, schema):
+    cdef dict positions = schema._index
+    cdef tuple columns = tuple(schema.columns)
+    cdef Py_ssize_t i
+    if type(record) is dict:
+        cells = [_UNSET] * len(columns)
+        for name, value in (<dict> record).items():
+            position = positions.get(name)
+            if position is None or (type(value) is float and value != value):
+                return None
+            cells[position] = value
+    elif type(record) is tuple and len(record) <= len(columns):
+        cells = record
+    else:
+        return None
+    for i in range(len(columns)):
+        if not columns[i].is_key:
+            break
+        if i == len(cells) or cells[i] is _UNSET:
             return None
-        cells[position] = value
     return cells
 
 
@@ -273,20 +286,6 @@ cdef class RowBatch:
 
     def add(self, int32_t op, cells not None):
         self._add(op, cells)
-
-    def add_plain(self, int32_t op, record):
-        cdef int32_t i
-        if type(record) is tuple:
-            cells = record
-        else:
-            cells = plain_cells(record, self.schema._index) if type(record) is dict else None
-        if cells is None or not self.key_count <= len(cells) <= self.column_count:
-            return False
-        for i in range(self.key_count):
-            if cells[i] is _UNSET:
-                return False
-        self._add(op, cells)
-        return True
 
     def mark(self):
         return self.count, <Py_ssize_t> self.rows.size, <Py_ssize_t> self.indirect.size

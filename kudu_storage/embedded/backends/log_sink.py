@@ -18,7 +18,6 @@ from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.threads import IdleTimer
-from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
@@ -67,7 +66,7 @@ class WalSink:
         return term
 
     def next_index(self) -> int:
-        return self.log.writer.next_index
+        return self.log._writer.next_index
 
     def replicate(self, message: bytes) -> LogToken | None:
         before = self.log.last
@@ -78,12 +77,12 @@ class WalSink:
                 raise
             return None             # a failure for want of space took indexes back meanwhile
 
-    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
+    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, term: int, index: int,
                         timestamp: int, after: Any = None) -> LogToken | None:
         """Like replicate(), for a write request that is encoded in the log's memory. `schema` is the client's,
         serialised.
         """
-        return batch.append_to(self.log.writer, tablet_id, schema, *op_id, timestamp, after)
+        return batch.append_to(self.log._writer, tablet_id, schema, term, index, timestamp, after)
 
     def commit(self, message: bytes) -> None:
         # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
@@ -114,7 +113,7 @@ class WalSink:
         self.log.set_schema(schema, version)
 
     def _append(self, message: bytes, is_lazy: bool = False) -> LogToken | None:
-        writer, entry = self.log.writer, entry_bytes(_COMMIT, message)
+        writer, entry = self.log._writer, entry_bytes(_COMMIT, message)
         try:
             try:
                 return writer.append_entries(entry, lazy=is_lazy)
@@ -131,14 +130,15 @@ class WalSink:
 
     def _forget_written(self) -> None:
         """Forget the COMMITs that are written. Append a lost one again, at most one in each call."""
-        while self._commits:
-            token, message = self._commits[0]
-            if token is None or not _is_done(token):
-                if _is_lost(token):
-                    self._commits.popleft()
-                    self._commits.append((self._append(message), message))
-                return
-            self._commits.popleft()
+        commits = self._commits
+        try:
+            while commits and (token := commits[0][0]) is not None and token.done:
+                commits.popleft()
+        except (NoSpace, LogPoisoned):
+            pass        # Waiting for it says so.
+        if commits and _is_lost(commits[0][0]):
+            _, message = commits.popleft()
+            commits.append((self._append(message), message))
 
     def anchor(self, index: int, owner: str) -> None:
         held = self._anchors.get(owner)
@@ -182,13 +182,6 @@ class WalSink:
             finally:
                 if self._lock is not None:
                     self._lock.close()
-
-
-def _is_done(token: LogToken) -> bool:
-    try:
-        return token.done
-    except (NoSpace, LogPoisoned):
-        return False            # waiting for it says so
 
 
 def _is_lost(token: LogToken | None) -> bool:

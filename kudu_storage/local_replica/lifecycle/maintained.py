@@ -133,7 +133,7 @@ class SchedulerBudget:
 
     @property
     def has_room(self) -> bool:
-        return self._scheduler.has_room
+        return not self._scheduler.is_full
 
     def wait_for_room(self, timeout: float | None) -> None:
         tablet = self._tablet()

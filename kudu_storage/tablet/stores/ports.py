@@ -13,7 +13,6 @@ from typing import Any, Protocol
 
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.opid import OpId
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.rows import TabletRows
 
@@ -62,7 +61,7 @@ class LogSink(Protocol):
         Raises LogBackpressure (nothing was queued), LogPoisoned, LogClosed.
         """
 
-    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
+    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, term: int, index: int,
                         timestamp: int, after: LogToken | None = None) -> LogToken | None:
         """Like replicate(), for a write request with these operations. `schema` is the client's, serialised.
 

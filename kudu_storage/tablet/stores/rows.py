@@ -235,8 +235,10 @@ class TabletRows:
 
     def note_applied(self, timestamp: int, index: int) -> None:
         """Record that this operation and all earlier ones are applied."""
-        self.applied_timestamp = max(self.applied_timestamp, timestamp)
-        self.applied_index = max(self.applied_index, index)
+        if timestamp > self.applied_timestamp:
+            self.applied_timestamp = timestamp
+        if index > self.applied_index:
+            self.applied_index = index
 
     def _new_writes(self, view: View, columns: Columns) -> NewWrites | None:
         if not self._is_numbered and any(column.auto_incrementing for column in view.schema):

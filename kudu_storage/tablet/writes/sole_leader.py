@@ -30,6 +30,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
+from functools import partial
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.applying.decisions import Decision
@@ -93,7 +94,8 @@ class Alteration:
 class InFlight:
     """An operation between its append and its COMMIT. `settled` is written last, under `rows.applying`."""
 
-    op_id: OpId
+    term: int
+    op_index: int
     timestamp: int
     batch: RowBatch | None              # None: a NO_OP, or a schema change
     token: LogToken
@@ -104,6 +106,10 @@ class InFlight:
     failed_count: int = 0
     failures: list[FailedRow] = field(default_factory=list)
     decision: Decision | None = None
+
+    @property
+    def op_id(self) -> OpId:
+        return OpId(self.term, self.op_index)
 
     @property
     def values(self) -> dict[int, Cells]:
@@ -149,6 +155,7 @@ class SoleLeader:
         self.resolver = Resolver(rows)                  # under _order
         self.version_column_id: int | None = None       # changes only with the schema's version
         self._sink = sink
+        self._tablet_id = rows.tablet_id.encode()
         self._why_read_only = why_read_only
         self._clock = clock or HybridClock()
         self._clock.observe(max(rows.applied_timestamp, last_timestamp, sink.read_bound))
@@ -200,13 +207,14 @@ class SoleLeader:
 
         Raises Unsupported if rows cannot be written.
         """
-        self.require_writable()
-        columns, cell_bytes_max = self.rows.columns, self.rows.limits.cell_bytes
+        rows, empty = self.rows, self._empty_batch
+        columns = rows.columns
+        if empty is None or empty.client_schema is not columns.client:
+            self.require_writable()         # Its result never changes while the tablet is open.
+            empty = self._empty_batch = RowBatch(columns.client, cell_bytes_max=rows.limits.cell_bytes)
         if schema is None or schema is columns.schema:
-            empty = self._empty_batch
-            if empty is None or empty.client_schema is not columns.client:
-                empty = self._empty_batch = RowBatch(columns.client, cell_bytes_max=cell_bytes_max)
             return empty.empty_copy()
+        cell_bytes_max = rows.limits.cell_bytes
         for known, client in tuple(self._former):
             if known is schema:
                 return RowBatch(client, cell_bytes_max=cell_bytes_max)
@@ -254,9 +262,8 @@ class SoleLeader:
             SchemaMismatch: Nothing was appended, and a retry cannot succeed.
             NoSpace, LogPoisoned, TabletClosed, TabletFailed.
         """
-        rows = self.rows
+        rows, sink = self.rows, self._sink
         rows.require_own()
-        _ = rows.new_writes
         needs_decision = batch.conditions or (decided_in is None and self.has_oversized_rows(batch))
         with uninterrupted, self._order:
             rows.require_usable()
@@ -265,7 +272,11 @@ class SoleLeader:
             elif self._quiet is not None and not has_quiesced:
                 require_no_transaction(rows.tablet_id, will_block=False)
                 raise LogBackpressure("the tablet is held by a transaction, a schema change or the expiry of rows")
-            columns = self._columns_of(batch)
+            columns, projection = rows.columns, None
+            if batch.client_schema is not columns.client:
+                _ = rows.new_writes         # new_batch() has not checked it for this batch.
+                columns = self._columns_of(batch)
+                projection = columns.projection
             if self._term == 0:
                 self._lead()
             decision = None
@@ -273,11 +284,14 @@ class SoleLeader:
                 batch, decision = self._decide(batch, columns)
                 if self._noted is not None and (after is None or not after.is_lost):
                     after = self._noted
-            behind = None if after is None else after.token
-            operation = self._append(
-                lambda op_id, at: self._sink.replicate_write(
-                    batch, rows.tablet_id.encode(), columns.client_bytes, op_id, at, behind),
-                batch, projection=None if columns is rows.columns else columns.projection, announce=announce)
+            token = None
+            while token is None:        # An earlier append has failed, and its index is free again.
+                index, timestamp = sink.next_index(), self._clock.timestamp()
+                if announce is not None:
+                    announce(self._term, index, timestamp)
+                token = sink.replicate_write(batch, self._tablet_id, columns.client_bytes, self._term, index, timestamp,
+                                             None if after is None else after.token)
+            self._in_flight.append(operation := InFlight(self._term, index, timestamp, batch, token, projection))
             if decision is not None:
                 self.resolver.note(operation, b"", b"", columns.projection, decision)
                 operation.decision, self._noted = decision, operation
@@ -428,25 +442,20 @@ class SoleLeader:
             return
         self.wait(last, timeout)
 
-    def _append(self, queue: Callable[[OpId, int], LogToken | None], batch: RowBatch | None = None, *,
-                projection: Projection | None = None, alteration: Alteration | None = None,
-                announce: Callable[[int, int, int], object] | None = None) -> InFlight:
-        while True:
-            op_id = OpId(self._term, self._sink.next_index())
-            timestamp = self._clock.timestamp()
-            if announce is not None:
-                announce(*op_id, timestamp)
-            token = queue(op_id, timestamp)
-            if token is not None:
-                operation = InFlight(op_id, timestamp, batch, token, projection, alteration)
-                self._in_flight.append(operation)
-                return operation
+    def _append_own(self, message_of: Callable[[OpId, int], bytes], alteration: Alteration | None = None) -> InFlight:
+        """Queue a NO_OP or a schema change. The caller holds _order."""
+        token = None
+        while token is None:
+            op_id, timestamp = OpId(self._term, self._sink.next_index()), self._clock.timestamp()
+            token = self._sink.replicate(message_of(op_id, timestamp))
+        self._in_flight.append(operation := InFlight(*op_id, timestamp, None, token, alteration=alteration))
+        return operation
 
     def _lead(self) -> None:
         """Start a new term and append its NO_OP, which commits the operations of earlier terms."""
         self._term = self._sink.lead()
         try:
-            self._append(lambda op_id, at: self._sink.replicate(no_op(op_id, at)))
+            self._append_own(no_op)
         except BaseException:
             self._term = 0          # a term without its NO_OP: the next one will have it
             raise
@@ -486,7 +495,8 @@ class SoleLeader:
                 commit = no_op_commit(operation.op_id)
             else:
                 writes = rows.new_writes
-                commit = writes.apply(operation.batch, *operation.op_id, operation.timestamp, operation.projection)
+                commit = writes.apply(operation.batch, operation.term, operation.op_index, operation.timestamp,
+                                      operation.projection)
                 operation.failed_count = writes.applier.failed
                 if operation.failed_count:
                     operation.failures = writes.applier.take_failures()
@@ -496,7 +506,7 @@ class SoleLeader:
             rows.failure = TabletFailed(f"operation {operation.op_id} is in the log but could not be applied: {error}",
                                         intact="the log is intact", advice="open the tablet again")
             raise rows.failure from error
-        rows.note_applied(operation.timestamp, operation.op_id.index)
+        rows.note_applied(operation.timestamp, operation.op_index)
         self._sink.commit(commit)
 
     # -- schema changes (T9) -------------------------------------------------------------------------------------------
@@ -586,9 +596,7 @@ class SoleLeader:
                 rows.require_usable()
                 if self._term == 0:
                     self._lead()
-                operation = self._append(
-                    lambda op_id, at: self._sink.replicate(alter_schema(rows.tablet_id, alteration.change, op_id, at)),
-                    alteration=alteration)
+                operation = self._append_own(partial(alter_schema, rows.tablet_id, alteration.change), alteration)
             try:
                 return self.wait(operation)
             finally:
