@@ -86,7 +86,7 @@ class WalSink:
 
     def commit(self, message: bytes) -> None:
         # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
-        with uninterrupted, self._commits_lock:
+        with self._commits_lock:
             self._forget_written()
             is_lazy = self._is_lazy and self._timer.restart(self._hurry_commits)
             self._commits.append((self._append(message, is_lazy), message))

@@ -69,7 +69,7 @@ class LogSink(Protocol):
         """
 
     def commit(self, message: bytes) -> None:
-        """Queue a CommitMsg, which no caller waits for."""
+        """Queue a CommitMsg, which no caller waits for. Call it inside an `uninterrupted` block."""
 
     def sync(self) -> None:
         """Wait until all queued COMMITs survive a power loss, whatever the log's durability mode (internals/tablet.C2).

@@ -57,6 +57,7 @@ from kudu_storage.errors import (
     TabletFailed,
     TransactionAborted,
     Unsupported,
+    WaitTimeout,
 )
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.builder import without_column_ids
@@ -370,10 +371,10 @@ class SoleLeader:
                     with interruptible:
                         self.wait_oldest(timeout)
             try:
-                with interruptible:
+                operation.token.wait(0)     # This thread writes it, unless another is writing.
+            except (NoSpace, WaitTimeout):
+                with contextlib.suppress(NoSpace), interruptible:       # settle() raises it
                     operation.token.wait(timeout)
-            except NoSpace:
-                pass        # settle() raises it, and forgets the operation.
             return self.settle(operation)
 
     def wait_oldest(self, timeout: float | None = None) -> None:
