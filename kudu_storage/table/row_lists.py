@@ -50,22 +50,22 @@ class RowList:
         """
         table, kind, is_delete = self._table, int(self._kind), self._kind is RowOp.DELETE
         may_alter = isinstance(self.records, Iterator)      # Its code may change the schema between two rows.
-        last: RowRequest | None = None                      # the request that a plain row can join without an operation
+        room = 0        # how many more rows the last request takes without an operation for each
         for record in self.records:
             try:
                 if is_delete:
                     record = key_as_record(record)
-                if (last is not None and len(last.kinds) < _REQUEST_ROWS_MAX
-                        and last.batch.size_bytes < _REQUEST_BYTES_MAX
+                if (room and (last := self.requests[-1]).batch.size_bytes < _REQUEST_BYTES_MAX
                         and not (may_alter and table._write_schema is not last.schema)
                         and (cells := plain_cells(record, last.schema)) is not None):
                     last.batch.add(kind, cells)
                     last.kinds.append(kind)
+                    room -= 1
                 elif (operation := table._checked_operation(self._kind, record))._is_needless:
                     self._unchanged.append(operation)
                 else:
                     self._add(operation)
-                    last = self.requests[-1] if table._takes_plain_rows else None
+                    room = _REQUEST_ROWS_MAX - len(self.requests[-1].kinds) if table._takes_plain_rows else 0
             except Exception as error:
                 error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
                 raise

@@ -97,11 +97,11 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
 
 
 def plain_cells(record, schema):
-    cdef dict positions = schema._index
+    cdef dict positions
     cdef tuple columns = tuple(schema.columns)
     cdef Py_ssize_t i
     if type(record) is dict:
-        cells = [_UNSET] * len(columns)
+        cells, positions = [_UNSET] * len(columns), schema._index
         for name, value in (<dict> record).items():
             position = positions.get(name)
             if position is None or (type(value) is float and value != value):
@@ -112,10 +112,8 @@ def plain_cells(record, schema):
     else:
         return None
     for i in range(len(columns)):
-        if not columns[i].is_key:
-            break
-        if i == len(cells) or cells[i] is _UNSET:
-            return None
+        if i == len(cells) or cells[i] is _UNSET:       # The key columns come first.
+            return None if columns[i].is_key else cells
     return cells
 
 
