@@ -198,13 +198,13 @@ def test_a_commit_that_hit_a_full_disk_is_rewritten_before_the_superblock(tablet
         def wait(self, timeout: float | None = None) -> Any:
             raise NoSpace("no space left")
 
-    append, sent = tablet.log.append_commit, []
+    append, sent = tablet._backend.sink._append, []
 
-    def append_commit(message: bytes) -> Any:
+    def append_commit(message: bytes, is_lazy: bool = False) -> Any:
         sent.append(message)
-        return Refused() if len(sent) == 1 else append(message)
+        return Refused() if len(sent) == 1 else append(message, is_lazy)
 
-    tablet._backend.sink.log.append_commit = append_commit          # type: ignore[method-assign]
+    tablet._backend.sink._append = append_commit          # type: ignore[method-assign]
     fill(tablet, range(1))
     write(tablet, "delete", {"id": 0})
     tablet.flush()
