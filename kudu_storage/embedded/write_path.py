@@ -10,6 +10,7 @@
 6. Apply: the leader applies the batch to the stores, after all earlier ones, and queues its COMMIT. It is now readable.
 7. Turn the rejected rows into errors, and the cells of increments into sums.
 
+`write_row()` below takes these steps for a single row, and `SoleLeader.write_and_wait()` has steps 4 to 6.
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
 Sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
 """

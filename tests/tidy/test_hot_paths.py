@@ -48,9 +48,10 @@ RECORDED = {
     "cache miss": Counts(964, 240),
     "replicated write": Counts(50032, 6907),
     "heartbeat interval with one write": Counts(182730, 5014),
-    "row": Counts(5830, 129),
+    "row": Counts(2053, 129),
+    "list": Counts(2214, 2),
     "cells of a client's row": Counts(54, 0),
-    "frame": Counts(90, 2),
+    "frame": Counts(70, 2),
     "lookup": Counts(7172, 0),
     "transaction": Counts(22534, 257),
 }
@@ -152,6 +153,12 @@ def test_a_row_of_all_types(tmp_path):
         with as_recorded("row"):
             for _ in range(OPERATIONS // 16):
                 typed.upsert(CELLS)
+
+
+def test_a_list_of_rows(tablet):
+    rows = [(key, "name") if key % 2 else {"id": key, "name": "name"} for key in range(OPERATIONS)]
+    with as_recorded("list"):
+        tablet.upsert_many(rows)
 
 
 def test_the_cells_of_a_clients_row():

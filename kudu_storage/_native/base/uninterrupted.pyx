@@ -118,7 +118,8 @@ def _note(signum, frame):
 # -- the handlers of Python --------------------------------------------------------------------------------------------
 cdef object _set = _signal.signal
 cdef object _getsignal = _signal.getsignal
-cdef list _numbers = list(range(1, NSIG))
+cdef list _numbers = list(range(NSIG))
+cdef object _default = _signal.SIG_DFL
 # All signals are asked for in each block. Called as the interpreter calls it, that costs a fifth.
 cdef PyCFunction _get_function = NULL
 cdef PyObject *_get_self = NULL
@@ -126,7 +127,7 @@ if PyCFunction_GetFlags(_getsignal) == METH_O:
     _get_function, _get_self = PyCFunction_GetFunction(_getsignal), PyCFunction_GetSelf(_getsignal)
 
 
-cdef object _get(object signum):
+cdef inline object _get(object signum):
     cdef PyObject *found
     if _get_function == NULL:
         return _getsignal(signum)
@@ -136,6 +137,16 @@ cdef object _get(object signum):
     handler = <object>found
     _release(found)
     return handler
+
+
+cdef int _next_handled(int after) except -1:
+    """Return the next signal that has a handler of Python, or 0. Nearly all have none, so this loop is kept tight."""
+    cdef int number
+    for number in range(after + 1, NSIG):
+        handler = _get(<object>PyList_GET_ITEM(_numbers, number))
+        if handler is not _default and PyCallable_Check(handler):
+            return number
+    return 0
 
 
 cdef bint _is_usual(const sigaction_t *action) noexcept:
@@ -236,6 +247,7 @@ cdef class Uninterrupted:
 
     def __enter__(self):
         global _depth, _stands_in, _main_thread
+        cdef int number = 0
         if PyThread_get_thread_ident() != _main_thread:
             return
         if _stands_in:
@@ -249,10 +261,9 @@ cdef class Uninterrupted:
         # the handlers back.
         _stands_in = True
         try:
-            for signum in _numbers:
-                handler = _get(signum)
-                if PyCallable_Check(handler) and handler is not _note:
-                    _stand_in(signum, handler)
+            while number := _next_handled(number):
+                if (handler := _get(number)) is not _note:
+                    _stand_in(number, handler)
         except BaseException as error:
             if isinstance(error, ValueError) and not _handlers:
                 # `threading` was first imported by another thread than Python's main one, which it took for that.
@@ -289,12 +300,12 @@ cdef class NotReentered(Uninterrupted):
     """
 
     def __enter__(self):
+        cdef int number = 0
         if PyThread_get_thread_ident() != _main_thread:
             return
         if not _stands_in:
-            for signum in _numbers:
-                handler = _get(signum)
-                if PyCallable_Check(handler) and handler is not _default_int_handler:
+            while number := _next_handled(number):
+                if _get(number) is not _default_int_handler:
                     break
             else:
                 return

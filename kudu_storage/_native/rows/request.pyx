@@ -97,8 +97,8 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
 
 
 def plain_cells(record, schema):
-    cdef dict positions
     cdef tuple columns = tuple(schema.columns)
+    cdef dict positions
     cdef Py_ssize_t i
     if type(record) is dict:
         cells, positions = [_UNSET] * len(columns), schema._index
@@ -106,7 +106,7 @@ def plain_cells(record, schema):
             position = positions.get(name)
             if position is None or (type(value) is float and value != value):
                 return None
-            cells[position] = value
+            (<list> cells)[<Py_ssize_t> position] = value
     elif type(record) is tuple and len(record) <= len(columns):
         cells = record
     else:
