@@ -14,6 +14,7 @@ import shutil
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -21,10 +22,12 @@ from pathlib import Path
 import pyarrow
 import pytest
 from support.interrupts import interrupted, line_count, with_call_within
+from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.errors import KuduStorageError, TabletClosed
+from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage.errors import KuduStorageError, TabletClosed, WaitTimeout
 
 SAMPLE = os.environ.get("KUDU_STORAGE_INTERRUPTS", "6")
 SEED = int(os.environ.get("KUDU_STORAGE_SEED", "1"))
@@ -90,6 +93,8 @@ CASES = {
     "synchronous writes": Case(lambda t: None, lambda t: insert(t, range(100, 103), "sync"), 0, range(100, 103)),
     "writes in the background": Case(lambda t: None, lambda t: insert(t, range(100, 103), "background"), 0,
                                      range(100, 103)),
+    "single rows": Case(lambda t: None, lambda t: [t.insert((key, "v")) for key in (100, 101)], 0, range(100, 102)),
+    "a list": Case(lambda t: None, lambda t: t.insert_many([(100, "v"), (101, "v")]), 0, range(100, 102)),
     "rows of Arrow": Case(lambda t: insert(t, range(5)), upsert_arrow, 5, range(100, 130)),
     "flush of rows": Case(lambda t: insert(t, range(20)), Tablet.flush, 20),
     "flush of changes": Case(rowsets, Tablet.flush, 40),
@@ -98,7 +103,8 @@ CASES = {
     "close": Case(lambda t: insert(t, range(10)), Tablet.close, 10),
 }
 
-WRITES = ("flush of a session", "synchronous writes", "writes in the background", "rows of Arrow")
+WRITES = ("flush of a session", "synchronous writes", "writes in the background", "single rows", "a list",
+          "rows of Arrow")
 
 
 @pytest.fixture
@@ -153,6 +159,31 @@ def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, directory: Path)
                 tablet.compact()
         check(path, case, where)
         shutil.rmtree(path)
+
+
+@pytest.mark.real_time
+def test_a_timeout_and_ctrl_c_end_the_wait_for_another_threads_sync(directory: Path) -> None:
+    def interrupt_the_third_write() -> None:
+        wait_until(lambda: tablet._backend.leader.in_flight == 3)
+        os.kill(os.getpid(), signal.SIGINT)
+
+    disk = RecordingDisk()
+    with Tablet.create(directory, schema(), disk=disk, maintenance="manual") as tablet, ThreadPoolExecutor() as pool:
+        tablet.insert((0, "v"))
+        disk.hold("sync")
+        try:
+            first = pool.submit(tablet.insert, (1, "v"))
+            wait_until(lambda: disk.waiting > 0 and tablet._backend.leader.in_flight == 1)
+            with pytest.raises(WaitTimeout):
+                tablet.insert((2, "v"), timeout=0.01)
+            pool.submit(interrupt_the_third_write)
+            with pytest.raises(KeyboardInterrupt):
+                tablet.insert((3, "v"), timeout=WAIT_S)
+            assert not first.done()
+        finally:
+            disk.release()
+        tablet.insert((4, "v"))
+        assert (first.result(WAIT_S), tablet.count()) == (None, 5)
 
 
 @contextlib.contextmanager
