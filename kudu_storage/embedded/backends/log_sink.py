@@ -88,15 +88,17 @@ class WalSink:
         # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
         with self._commits_lock:
             self._forget_written()
-            is_lazy = self._is_lazy and self._timer.restart(self._hurry_commits)
-            self._commits.append((self._append(message, is_lazy), message))
+            self._commits.append((self._append(message, self._is_lazy), message))
+            if self._is_lazy and not self._timer.restart(self._hurry_commits):
+                self.log.writer.hurry()
 
     def _hurry_commits(self) -> None:
         """Have the log write the COMMITs that wait, and those that were lost with an operation that did not fit."""
-        with contextlib.suppress(KuduStorageError), self._commits_lock:
-            if self._is_lazy:
-                self._append_lost()
-                self.log.writer.hurry()
+        with contextlib.suppress(KuduStorageError):
+            if any(_is_lost(token) for token, _ in tuple(self._commits)):
+                with self._commits_lock:
+                    self._append_lost()
+            self.log.writer.hurry()
 
     def sync(self) -> None:
         with uninterrupted, self._commits_lock:
@@ -173,7 +175,6 @@ class WalSink:
             try:
                 self._timer.cancel()
                 with contextlib.suppress(KuduStorageError), self._commits_lock:     # A lost COMMIT is no error (G3).
-                    self._is_lazy = False
                     self._append_lost()
                     self.log.writer.flush()
                 with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
