@@ -258,9 +258,9 @@ def take_turns(sides: list[str], round_count: int, earlier: Path | None, place: 
     rounds: dict[str, list[Figures]] = {side: [] for side in sides}
     with contextlib.ExitStack() as stack:
         processes = {side: stack.enter_context(subprocess.Popen(
-            [*command_of("tablet.service"), "--serve", side, "--dir", place], text=True,
-            env=os.environ | ({"PYTHONPATH": str(earlier)} if side == "earlier" else {}),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE)) for side in sides}
+            [*command_of("tablet.service"), "--serve", side, "--dir", place,
+             *(["--earlier", str(earlier)] if side == "earlier" else [])],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)) for side in sides}
         for number in range(round_count + 1):
             for side in sides[::-1 if number % 2 else 1]:
                 process = processes[side]
@@ -281,6 +281,8 @@ def main() -> None:
     parser.add_argument("--serve", choices=list(SIDES), help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.serve:
+        if given.earlier:       # On PYTHONPATH, a checkout's own `bench` would hide this one.
+            sys.path.insert(0, str(given.earlier))
         serve(given.serve, given.dir)
         return
     if given.rounds < 1 or not (given.peers or given.earlier):
