@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Never, Self
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows.request import RowBatch, plain_cells
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
@@ -40,7 +40,7 @@ from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
-from kudu_storage.embedded.write_path import write_operations, write_record
+from kudu_storage.embedded.write_path import write_operations, write_row
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -109,6 +109,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     """
 
     _new_operation: Callable[..., WriteOperation]
+    _takes_plain_rows = True
 
     def __init__(self, backend: TabletBackend, *_former: None) -> None:
         self.path = backend.path
@@ -547,10 +548,17 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         return Transaction(self, self._writable, None if timeout is None else seconds(timeout))
 
     def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> None:
-        if type(record) is tuple or type(record) is dict:       # They need no confirmation.
-            write_record(self._backend, kind, record, expect, timeout)
+        if expect is None and (cells := plain_cells(record, schema := self._backend.known_schema)) is not None:
+            write_row(self._backend, schema, kind, cells, None, timeout)
         else:
             super()._write(kind, record, expect, timeout)
+
+    def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
+        sums = write_row(self._backend, operation.schema, operation.kind, operation.values, operation._condition,
+                         timeout)
+        if operation._changes is not None:
+            operation._changes.confirm()
+        return sums
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
@@ -570,7 +578,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         backend = self._backend
         if not operations.is_atomic:
-            return write_operations(backend, backend.writer(), operations, timeout)
+            return write_operations(backend, operations, timeout)
         with backend.limited(timeout):
             while True:
                 try:
@@ -738,6 +746,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         if self.closed:
             raise TabletClosed("the tablet is closed", advice="Tablet.open(), or kudu_storage.backup_directory()")
         if not self._is_read_only:
+            with contextlib.suppress(KuduStorageError):     # The copy is valid without the COMMITs that wait, too.
+                self.log.flush()
             self.log._record_end()
         return back_up_tablets(self._backend.roots, [self.tablet_id], path, progress)
 

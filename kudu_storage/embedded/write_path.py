@@ -1,6 +1,7 @@
 """The path of a write to an embedded tablet, from `Tablet.insert()` to its outcome. The caller's thread does all of it.
 
-1. Match the record with the columns, and check that it has its key.
+1. Match the record with the columns, and check that it has its key. `plain_cells()` does that for an ordinary tuple or
+   dict, and a `WriteOperation` for any other record. Only the latter raises errors.
 2. Get the leader from the backend. That fails if the tablet is closed, has failed or is read-only.
 3. Encode the row into a batch, which checks its values. `insert_many()` and `AsyncTablet` bring a batch of many rows.
 4. Append: the leader waits for memory, decides any conditions, assigns the OpId and the timestamp, and queues the batch
@@ -9,44 +10,48 @@
 6. Apply: the leader applies the batch to the stores, after all earlier ones, and queues its COMMIT. It is now readable.
 7. Turn the rejected rows into errors, and the cells of increments into sums.
 
+`write_row()` below takes these steps for a single row, and `SoleLeader.write_and_wait()` has steps 4 to 6.
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
 Sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
 """
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
-from kudu_storage.schema.row_codec import RowOp
-from kudu_storage.table.conditions import values_of
-from kudu_storage.table.operations import Record
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
-from kudu_storage.tablet.writes.leader import AnyLeader
+from kudu_storage.table.row_writes import Outcomes, RowRequest
 
 
-def write_record(backend: TabletBackend, kind: RowOp, record: Record, expect: Mapping[str, Any] | None,
-                 timeout: Duration | None) -> None:
-    """Write one row, beginning with steps 1 to 3. Raises its error if it is rejected."""
-    operation = with_its_key(backend.new_operation(kind, record, expect))
+def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence[Any], condition: Condition | None,
+              timeout: Duration | None) -> dict[str, Any] | None:
+    """Take steps 2 to 7 for one row. Returns the sums of an increment. Raises the row's error if it is rejected."""
     leader = backend.writer()
-    operations = RowRequest(leader.new_batch(operation.schema))
-    operations.add(operation)
-    if isinstance(outcome := write_operations(backend, leader, operations, timeout).get(0), Exception):
-        raise outcome
+    batch = leader.new_batch(schema)
+    batch.add(kind, cells)
+    if condition is not None:
+        batch.conditions = {0: condition}
+    if timeout is None:
+        written = leader.write_and_wait(batch, None)
+    else:
+        with backend.limited(timeout_s := seconds(timeout)):
+            written = leader.write_and_wait(batch, timeout_s)
+    if written.failures:
+        raise row_errors(schema, written.failures, kind, written.values)[0]
+    return values_of(schema, written.values[0]) if condition is not None and written.values else None
 
 
-def write_operations(backend: TabletBackend, leader: AnyLeader, operations: RowRequest, timeout: Duration | None
-                     ) -> Outcomes:
-    """Take steps 4 to 7. Raises the errors of a session's flush, but keeps nothing for a retry."""
-    batch, schema = operations.batch, operations.members[0].schema
+def write_operations(backend: TabletBackend, operations: RowRequest, timeout: Duration | None) -> Outcomes:
+    """Take steps 2 and 4 to 7 for many rows. Raises the errors of a session's flush, but keeps nothing for a retry."""
+    leader, batch, schema = backend.writer(), operations.batch, operations.schema
     batch.conditions = operations.conditions or None
     with backend.limited(timeout_s := seconds(timeout)):
-        appended = leader.write(batch, timeout_s)
-        written = leader.wait(appended, timeout_s)
+        written = leader.write_and_wait(batch, timeout_s)
     outcomes: Outcomes = {position: values_of(schema, cells) for position, cells in written.values.items()}
     if failures := written.failures:
         errors = row_errors(schema, failures, operations.kinds, written.values)

@@ -51,4 +51,11 @@ class RowBatch:
         """Take back what was added since mark()."""
     def mark(self) -> tuple[int, int, int]: ...
 
+def plain_cells(record: object, schema: Schema) -> Sequence[Any] | None:
+    """Return the values of a tuple or a dict in column order, for RowBatch.add().
+
+    Returns None for a record that needs a WriteOperation: another type, a tuple that is too long, a dict with a NaN or
+    with a key that names no column, or a record without its whole primary key.
+    """
+
 UNSET: object

@@ -96,6 +96,27 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
     return is_unfit or (key_bytes > key_bytes_max and head.data[0] in _INSERTS)
 
 
+def plain_cells(record, schema):
+    cdef tuple columns = tuple(schema.columns)
+    cdef dict positions
+    cdef Py_ssize_t i
+    if type(record) is dict:
+        cells, positions = [_UNSET] * len(columns), schema._index
+        for name, value in (<dict> record).items():
+            position = positions.get(name)
+            if position is None or (type(value) is float and value != value):
+                return None
+            (<list> cells)[<Py_ssize_t> position] = value
+    elif type(record) is tuple and len(record) <= len(columns):
+        cells = record
+    else:
+        return None
+    for i in range(len(columns)):
+        if i == len(cells) or cells[i] is _UNSET:       # The key columns come first.
+            return None if columns[i].is_key else cells
+    return cells
+
+
 cdef object _COPIED = object()      # in place of a schema: empty_copy() describes the columns
 
 

@@ -2,6 +2,8 @@
 
 G1  A term, with this server's vote for itself, is durable before its first operation is queued.
 G2  The server leads without asking a peer only if it is the configuration's only voter.
+G3  A COMMIT gets no sync of its own while writes go on. In a log that syncs each group, it is written with the next
+    operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation.
 """
 from __future__ import annotations
 
@@ -9,13 +11,13 @@ import contextlib
 from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage.common.opid import OpId
+from kudu_storage.background.threads import IdleTimer
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
@@ -23,6 +25,11 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.ports import LogToken
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log_batches import entry_bytes
+from kudu_storage.wal.options import FSYNC
+
+COMMIT_DELAY_S: Final = 0.2
+_COMMIT: Final = 2      # in kudu.log.LogEntryTypePB
 
 
 class Closable(Protocol):
@@ -45,6 +52,8 @@ class WalSink:
         # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
         self._commits: deque[tuple[LogToken | None, bytes]] = deque()
         self._commits_lock = StepLock("appending a COMMIT to the log")
+        self._is_lazy = log._backend.writable().options.durability == FSYNC       # G3
+        self._timer = IdleTimer(COMMIT_DELAY_S)
 
     def lead(self) -> int:
         metadata = read_consensus_metadata(self._cmeta_path)
@@ -57,7 +66,7 @@ class WalSink:
         return term
 
     def next_index(self) -> int:
-        return self.log.writer.next_index
+        return self.log._writer.next_index
 
     def replicate(self, message: bytes) -> LogToken | None:
         before = self.log.last
@@ -68,24 +77,32 @@ class WalSink:
                 raise
             return None             # a failure for want of space took indexes back meanwhile
 
-    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, op_id: OpId,
+    def replicate_write(self, batch: RowBatch, tablet_id: bytes, schema: bytes, term: int, index: int,
                         timestamp: int, after: Any = None) -> LogToken | None:
         """Like replicate(), for a write request that is encoded in the log's memory. `schema` is the client's,
         serialised.
         """
-        return batch.append_to(self.log.writer, tablet_id, schema, *op_id, timestamp, after)
+        return batch.append_to(self.log._writer, tablet_id, schema, term, index, timestamp, after)
 
     def commit(self, message: bytes) -> None:
         # A write error surfaces at the next operation, and at sync(). Until then the message is kept.
-        with uninterrupted, self._commits_lock:
+        with self._commits_lock:
             self._forget_written()
-            self._commits.append((self._append(message), message))
+            self._commits.append((self._append(message, self._is_lazy), message))
+            if self._is_lazy and not self._timer.restart(self._hurry_commits):
+                self.log.writer.hurry()
+
+    def _hurry_commits(self) -> None:
+        """Have the log write the COMMITs that wait, and those that were lost with an operation that did not fit."""
+        with contextlib.suppress(KuduStorageError):
+            if any(_is_lost(token) for token, _ in tuple(self._commits)):
+                with self._commits_lock:
+                    self._append_lost()
+            self.log.writer.hurry()
 
     def sync(self) -> None:
         with uninterrupted, self._commits_lock:
-            # Again those that found no space, or took no place in the queue.
-            self._commits = deque((self._append(message) if _is_lost(token) else token, message)
-                                  for token, message in self._commits)
+            self._append_lost()
             waited_for = [token for token, _ in self._commits]
         self.log.flush()
         for token in waited_for:
@@ -97,26 +114,33 @@ class WalSink:
     def set_schema(self, schema: Schema, version: int) -> None:
         self.log.set_schema(schema, version)
 
-    def _append(self, message: bytes) -> LogToken | None:
+    def _append(self, message: bytes, is_lazy: bool = False) -> LogToken | None:
+        writer, entry = self.log._writer, entry_bytes(_COMMIT, message)
         try:
             try:
-                return self.log.append_commit(message)
+                return writer.append_entries(entry, lazy=is_lazy)
             except LogBackpressure:
                 self.log.flush()
-                return self.log.append_commit(message)
+                return writer.append_entries(entry, lazy=is_lazy)
         except (NoSpace, LogPoisoned):
             return None
 
+    def _append_lost(self) -> None:
+        """Append again the COMMITs that found no space, or took no place in the queue."""
+        self._commits = deque((self._append(message) if _is_lost(token) else token, message)
+                              for token, message in self._commits)
+
     def _forget_written(self) -> None:
         """Forget the COMMITs that are written. Append a lost one again, at most one in each call."""
-        while self._commits:
-            token, message = self._commits[0]
-            if token is None or not _is_done(token):
-                if _is_lost(token):
-                    self._commits.popleft()
-                    self._commits.append((self._append(message), message))
-                return
-            self._commits.popleft()
+        commits = self._commits
+        try:
+            while commits and (token := commits[0][0]) is not None and token.done:
+                commits.popleft()
+        except (NoSpace, LogPoisoned):
+            pass        # Waiting for it says so.
+        if commits and _is_lost(commits[0][0]):
+            _, message = commits.popleft()
+            commits.append((self._append(message), message))
 
     def anchor(self, index: int, owner: str) -> None:
         held = self._anchors.get(owner)
@@ -149,19 +173,16 @@ class WalSink:
     def close(self) -> None:
         with uninterrupted:
             try:
+                self._timer.cancel()
+                with contextlib.suppress(KuduStorageError), self._commits_lock:     # A lost COMMIT is no error (G3).
+                    self._append_lost()
+                    self.log.writer.flush()
                 with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
                     self._read_times.close()
                 self.log.close()
             finally:
                 if self._lock is not None:
                     self._lock.close()
-
-
-def _is_done(token: LogToken) -> bool:
-    try:
-        return token.done
-    except (NoSpace, LogPoisoned):
-        return False            # waiting for it says so
 
 
 def _is_lost(token: LogToken | None) -> bool:
