@@ -42,6 +42,7 @@ cdef enum:
     MARK_SPACING_BYTES = 4096
     SCAN_SPACING_BYTES = 768        # after decompression. Parsing each smaller batch for its mark would slow a reader in order.
     FINGERPRINT_BYTES_MAX = 64
+    GUESS_BYTES_MAX = 8 * READ_BYTES_MAX    # of a read whose size follows from marks or earlier batches, and not from a header
     GUESS_SLACK_BYTES = 256         # for batches that are a little larger than the previous ones
 
 cdef int64_t EXTENT_BATCH_BYTES_MAX = ENTRY_BATCH_BYTES_MAX
@@ -65,6 +66,8 @@ cdef class ExtentChunk(BatchChunk):
     """Its memory is recycled with that of the log's batches, and is no larger than the read."""
     cdef Batch* memory              # holds `data`
     cdef int64_t end_offset         # in the file, after the last batch
+    cdef int64_t next_bytes         # of the batch there, if the read ended within it; otherwise 0
+    cdef int64_t last_index         # of its last operation; 0: _last_operation() has not looked yet
 
     def __dealloc__(self):
         self.data = NULL
@@ -101,7 +104,7 @@ cdef class Extent:
     cdef Py_ssize_t mark_capacity
     cdef int64_t hinted_to          # The marks have what the log index says of the operations up to it.
     cdef int64_t unhinted_to        # The log index has failed, and is not asked again for the operations up to it.
-    cdef int64_t batch_bytes        # the average stored size of the last read's batches
+    cdef int64_t batch_bytes        # the average stored size of the last read's batches, or that of the next if it is larger
     cdef double stored_share        # of their size after decompression
     # for lookup.pyx
     cdef list home                  # its log's extents, while it is one of them
@@ -179,7 +182,7 @@ cdef class Extent:
         mark += 1
         while mark < self.mark_count and _marked_index(self, mark) <= last and _marked_offset(self, mark) - offset < size:
             mark += 1
-        if mark < self.mark_count and _marked_offset(self, mark) - offset <= 8 * READ_BYTES_MAX:
+        if mark < self.mark_count and _marked_offset(self, mark) - offset <= GUESS_BYTES_MAX:
             size = _marked_offset(self, mark) - offset
         else:
             size += self.batch_bytes - 1 - (size - 1) % self.batch_bytes + GUESS_SLACK_BYTES
@@ -270,16 +273,38 @@ cdef void _mark_batches(Extent extent, ExtentChunk chunk) noexcept:
 
 cdef int64_t _last_operation(ExtentChunk chunk) noexcept:
     """Return its index, or -1 if the chunk has only COMMITs."""
-    cdef Cursor cursor
+    cdef Py_ssize_t i = chunk.count
+    while i and chunk.last_index <= 0:
+        i -= 1
+        chunk.last_index = _last_of_batch(cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes))
+    return chunk.last_index
+
+
+cdef int64_t _last_of_batch(Cursor batch) noexcept nogil:
+    """Return the index of a batch's last operation, or -1. Unless the batch ends with a COMMIT, no other entry is parsed."""
+    cdef Cursor last = _last_field(batch)
     cdef Found found
     cdef int64_t index = -1
-    cdef Py_ssize_t i = chunk.count
-    while i and index < 0:
-        i -= 1
-        cursor = cursor_of(chunk.data + chunk.batches[i].data_offset, chunk.batches[i].data_bytes)
-        while _take_operation(&cursor, &found) > 0:
-            index = max(index, found.index)
+    if _take_operation(&last, &found) > 0:
+        return found.index
+    while _take_operation(&batch, &found) > 0:
+        index = found.index
     return index
+
+
+cdef inline Cursor _last_field(Cursor batch) noexcept nogil:
+    """Return the end of a batch from its last field on, or from the first that is malformed."""
+    cdef Cursor last = batch
+    cdef Field field
+    cdef size_t size
+    while cursor_left(&batch) and read_field(&batch, &field) and cursor_left(&batch):
+        # Entries often have equal sizes, so equal first bytes. The CPU then runs ahead, and waits for no length to be loaded.
+        size = <size_t> (batch.pos - last.pos)
+        if field.wire == WIRE_BYTES and size >= 4 and size - field.bytes.size <= 4:
+            while cursor_left(&batch) > size and memcmp(batch.pos, last.pos, 4) == 0:
+                batch.pos += size
+        last = batch
+    return last
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
@@ -366,12 +391,12 @@ cdef ExtentChunk _read_chunk(Extent extent, int fd, int64_t offset, int64_t size
             raise DiskError(f"read failed: {os.strerror(-status)}", path=extent.segment.path, offset=offset)
         if chunk.count:
             size = chunk.end_offset - offset
-            extent.batch_bytes = min(size // chunk.count, <int64_t> READ_BYTES_MAX)
+            extent.batch_bytes = min(max(size // chunk.count, chunk.next_bytes), <int64_t> GUESS_BYTES_MAX)
             extent.stored_share = min(<double> size / chunk.data_bytes, 1.0)
             return chunk
-        if not size < status <= left:
+        if not size < chunk.next_bytes <= left:
             return None
-        size = status
+        size = chunk.next_bytes
 
 
 cdef inline uint32_t _header_field(const uint8_t* at) noexcept nogil:
@@ -381,7 +406,7 @@ cdef inline uint32_t _header_field(const uint8_t* at) noexcept nogil:
 
 
 cdef int64_t _load_batches(Extent extent, ExtentChunk chunk, int fd, int64_t got, int64_t size) noexcept nogil:
-    """Read the rest of `size` bytes, decrypt them and list their batches. Returns as _list_batches()."""
+    """Read the rest of `size` bytes, decrypt them and list their batches. Returns 0 or -errno."""
     cdef Py_ssize_t more = 1
     while got < size and more:
         more = pread(fd, chunk.data + got, <size_t> (size - got), <off_t> (chunk.end_offset + got))
@@ -396,10 +421,7 @@ cdef int64_t _load_batches(Extent extent, ExtentChunk chunk, int fd, int64_t got
 
 
 cdef int64_t _list_batches(ExtentChunk chunk, int64_t size, int64_t header_bytes, int codec) noexcept nogil:
-    """List batches for as long as they are intact; segment.pxd has their layout.
-
-    Returns the size of the next one if it was not read completely, otherwise 0, or -errno.
-    """
+    """List batches for as long as they are intact; segment.pxd has their layout. Returns 0 or -ENOMEM."""
     cdef crc32c_fn crc = crc32c_function()
     cdef int64_t at = 0
     cdef uint32_t stored, length
@@ -413,7 +435,8 @@ cdef int64_t _list_batches(ExtentChunk chunk, int64_t size, int64_t header_bytes
                 or not (stored == length if codec == CODEC_NONE else codec_can_expand(codec, stored, length)):
             break
         if header_bytes + stored > size - at:
-            return header_bytes + stored
+            chunk.next_bytes = header_bytes + stored
+            break
         if crc32c_by(crc, 0, body, stored) != _header_field(body - 8):
             break
         if chunk.count == chunk.batch_capacity:
@@ -440,7 +463,7 @@ cdef int _expand_batches(int codec, ExtentChunk chunk) noexcept nogil:
     for i in range(chunk.count):
         ref = &chunk.batches[i]
         if codec_decompress(codec, chunk.data + ref.data_offset, ref.stored_bytes, plain.bytes + at, ref.data_bytes):
-            chunk.count, chunk.end_offset = i, ref.file_offset
+            chunk.count, chunk.end_offset, chunk.next_bytes = i, ref.file_offset, 0
             break
         ref.data_offset = at
         at += ref.data_bytes

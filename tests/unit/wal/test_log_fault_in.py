@@ -314,3 +314,20 @@ def test_a_forked_child_neither_reads_nor_keeps_the_open_segments(log, tmp_path)
             os._exit(code)
     assert os.waitpid(child, 0)[1] == 0
     assert bytes(next(entries)) == payload(1)
+
+
+def read_bytes_so_far():
+    return int(Path("/proc/thread-self/io").read_text().split()[1])
+
+
+@pytest.mark.parametrize("sizes", [[256], [200, 256, 256, 256, 1, 20_000]], ids=["equal", "mixed"])
+def test_a_reader_in_order_reads_each_large_batch_once(sizes, tmp_path):
+    dice = random.Random(1)
+    batches = [[dice.randbytes(dice.choice(sizes)) for _ in range(300_000 * len(sizes) // sum(sizes))]
+               for _ in range(12)]
+    with Log.open(tmp_path, **{**OPTIONS, "segment_size": "8MiB"}) as log:
+        for batch in batches:
+            log.append_many(batch).wait()
+        before = read_bytes_so_far()
+        assert list(log.payloads()) == [payload for batch in batches for payload in batch]
+        assert read_bytes_so_far() - before < 1.3 * log.stats()["bytes_written"]
