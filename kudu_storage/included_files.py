@@ -36,8 +36,8 @@ INCLUDED_FILES: Final = {
         "bloom_reader candidates held_memory point_reader point_rows row_changes rowset selection short_requests",
     "kudu_storage._native.testing": "line_interrupts recording_disk",
     "kudu_storage._native.wal":
-        "batch cache entries entry extent futures log_caches lookup manifest named_stores operations page replaced "
-        "segment shared_writer store_anchors summary truncations writer",
+        "batch cache entries entry extent futures huge_pages log_caches lookup manifest named_stores operations page "
+        "replaced segment shared_writer store_anchors summary truncations writer",
     "kudu_storage.local_replica.replicated": "_admission _log_applier",
     "kudu_storage.replay.log": "_replayer _tally _window rules",
     "kudu_storage.rpc.core": "inbound_call loop_base outbound_call stream",

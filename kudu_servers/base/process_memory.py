@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kudu_storage._native.base import arena, heap
+from kudu_storage._native.wal.huge_pages import mapped_bytes
 
 _STATM: Final = "/proc/self/statm"
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -31,7 +32,7 @@ class Usage(NamedTuple):
     objects: int        # Python's small objects
     arenas: int         # the rows of MemRowSets and DeltaMemStores above 2 MiB, also if only scans hold them
     spare: int          # chunks for the next such rows
-    allocated: int      # by malloc
+    allocated: int      # by malloc, and for the logs' batches in huge pages
 
     @property
     def slack(self) -> int:
@@ -58,7 +59,7 @@ class ProcessMemory:
 
     def usage(self) -> Usage:
         """Measure all allocators. This walks malloc's free lists, so the event loop must not call it."""
-        allocated = heap.malloc_bytes()
+        allocated = heap.malloc_bytes() + mapped_bytes()
         resident, code = self._sizes()
         return Usage(resident, code, self._objects_at_start + heap.python_growth_bytes(), arena.grown_bytes(),
                      arena.spare_bytes(), allocated)

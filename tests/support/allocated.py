@@ -11,6 +11,7 @@ from support.files.blocks import one_column
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.scans.rowset import KeyFinder
+from kudu_storage._native.wal.huge_pages import mapped_bytes
 from kudu_storage.tablet.cfile.block_source import open_column_file
 
 IS_REPORTED = hasattr(ctypes.CDLL(None), "mallinfo2")   # since glibc 2.33
@@ -30,10 +31,10 @@ if _ask is not None:
 
 
 def allocated_bytes() -> int:
-    """Not given back yet."""
+    """Not given back yet, with the logs' batches that lie in huge pages."""
     assert _ask is not None
     info = _ask()
-    return int(info.mapped_bytes + info.used_bytes)
+    return int(info.mapped_bytes + info.used_bytes) + mapped_bytes()
 
 
 def finder_bytes(count: int) -> int:

@@ -16,7 +16,10 @@ from libc.stdio cimport snprintf
 from libc.stdlib cimport calloc, llabs, malloc, realloc
 from libc.string cimport memcpy, memmove, memset, strdup
 from posix.fcntl cimport O_CLOEXEC, O_CREAT, O_EXCL, O_NONBLOCK, O_RDONLY, O_RDWR, open as c_open, open as open_file
-from posix.mman cimport MAP_FAILED, MAP_SHARED, PROT_READ, PROT_WRITE, mmap, munmap
+from posix.mman cimport (
+    MADV_DONTNEED, MADV_HUGEPAGE, MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, MAP_SHARED, PROT_READ, PROT_WRITE, madvise, mmap,
+    munmap,
+)
 from posix.resource cimport RLIMIT_NOFILE, getrlimit, rlimit
 from posix.stat cimport fstat, stat, struct_stat
 from posix.types cimport off_t
@@ -65,6 +68,7 @@ from kudu_storage.process.event_waiter import EventWaiter
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
+include "huge_pages.pyx"
 include "batch.pyx"
 include "cache_slots.pyx"
 include "eviction.pyx"

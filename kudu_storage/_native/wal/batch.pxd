@@ -44,7 +44,8 @@ cdef struct Batch:
     int64_t first_index     # of its REPLICATEs; for COMMITs the index that the log had reached
     int64_t term
     int32_t count           # entries
-    int32_t kind            # ENTRY_REPLICATE or ENTRY_COMMIT
+    uint8_t kind            # ENTRY_REPLICATE or ENTRY_COMMIT
+    uint8_t is_mapped       # Its memory is from huge_pages.pyx, and not from malloc.
     size_t body_bytes
     size_t memory_bytes     # of all this, as allocated
     uint8_t* bytes          # header room and body

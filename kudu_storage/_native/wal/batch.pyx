@@ -3,12 +3,15 @@
 M1  What is kept is at most KEPT_BYTES_MAX, over all logs of the process; `kept_bytes` is its sum.
 M2  A block is kept in the class of its size; it is given to batches that need no more than that, and little less.
 M3  The mutex is taken after any other and held for some instructions only. A fork's child starts with nothing kept.
+M4  Large blocks come from huge pages (huge_pages.pyx) only beyond the most that blocks have ever had from malloc, since its
+    heaps may still hold that much. That mark begins at 2 MiB, so a process with little in its logs has no huge page.
+Builds with AddressSanitizer take each batch from malloc and keep nothing, so that its end and its end of life are watched.
 """
 
 cdef enum:
     KEPT_BYTES_MAX = 8 << 20
     SMALL_BYTES = 1024          # up to it malloc keeps blocks by itself, without a lock
-    PREFAULT_BYTES_MIN = 32 << 10
+    LARGE_BYTES = 32 << 10      # From here on, the classes are multiples of 4 KiB.
     SMALL_BITS = 10
     STEPS_BITS = 3              # classes in a doubling: at most an eighth is wasted
     CLASSES = 13 << 3           # up to KEPT_BYTES_MAX
@@ -21,9 +24,20 @@ cdef struct Kept:
 cdef Kept KEPT
 memset(&KEPT, 0, sizeof(Kept))
 pthread_mutex_init(&KEPT.mutex, NULL)
+# Of the blocks from malloc, in use or kept. Both are changed atomically; a race may lose a little of the peak.
+cdef int64_t _malloc_bytes = 0
+cdef int64_t _malloc_peak_bytes = HUGE_PAGE_BYTES
 
 cdef extern from * nogil:
     """
+    #ifndef __has_feature
+    #define __has_feature(name) 0
+    #endif
+    #if defined(__SANITIZE_ADDRESS__) || __has_feature(address_sanitizer)
+    #define KUDU_WATCHES_BATCHES 1
+    #else
+    #define KUDU_WATCHES_BATCHES 0
+    #endif
     #define kudu_top_bit(value) (63 - __builtin_clzll(value))
     #include <sys/mman.h>
     #include <unistd.h>
@@ -33,6 +47,7 @@ cdef extern from * nogil:
         (void) madvise((char*) memory - before, before + size, 23);
     }
     """
+    const bint KUDU_WATCHES_BATCHES
     void kudu_prefault_range(void* memory, size_t size)
     int kudu_top_bit(uint64_t value)
 
@@ -61,7 +76,7 @@ cdef Batch* batch_new(size_t body_bytes) noexcept nogil:
 
 cdef inline Batch* batch_allocate(size_t body_bytes, size_t filled_bytes) noexcept nogil:
     """Like batch_new(), for a caller that writes only `filled_bytes` at once."""
-    cdef size_t size = sizeof(Batch) + ENTRY_HEADER_BYTES + body_bytes + BATCH_SLACK_BYTES
+    cdef size_t needed = sizeof(Batch) + ENTRY_HEADER_BYTES + body_bytes + BATCH_SLACK_BYTES, size = needed
     cdef Batch* batch = NULL
     cdef int kind
     if size > SMALL_BYTES:
@@ -74,11 +89,9 @@ cdef inline Batch* batch_allocate(size_t body_bytes, size_t filled_bytes) noexce
                 KEPT.kept_bytes -= size
             pthread_mutex_unlock(&KEPT.mutex)
     if batch == NULL:
-        batch = <Batch*> malloc(size)
+        batch = _new_block(size, needed, filled_bytes)
         if batch == NULL:
             return NULL
-        if filled_bytes >= PREFAULT_BYTES_MIN:
-            kudu_prefault_range(batch, sizeof(Batch) + filled_bytes)
     batch.references = 1
     batch.next = NULL
     batch.serial = 0
@@ -91,17 +104,42 @@ cdef inline Batch* batch_allocate(size_t body_bytes, size_t filled_bytes) noexce
     return batch
 
 
+cdef inline Batch* _new_block(size_t size, size_t needed, size_t filled_bytes) noexcept nogil:
+    """`size` is the class of `needed`. A block that is filled bit by bit gets small pages, and each only when it needs it."""
+    cdef bint is_filled = filled_bytes >= LARGE_BYTES
+    cdef Batch* batch = NULL
+    cdef int64_t malloc_bytes, peak_bytes = kudu_load(&_malloc_peak_bytes)
+    if is_filled and kudu_load(&_malloc_bytes) + <int64_t> size > peak_bytes and not KUDU_WATCHES_BATCHES:
+        batch = <Batch*> huge_take(size)
+    cdef bint is_mapped = batch != NULL
+    if not is_mapped:
+        batch = <Batch*> malloc(needed if KUDU_WATCHES_BATCHES else size)
+        if batch == NULL:
+            return NULL
+        malloc_bytes = kudu_add(&_malloc_bytes, <int64_t> size)
+        if malloc_bytes > peak_bytes:
+            kudu_store(&_malloc_peak_bytes, malloc_bytes)
+    if is_filled:
+        kudu_prefault_range(batch, sizeof(Batch) + filled_bytes)
+    batch.is_mapped = is_mapped
+    return batch
+
+
+cdef inline void _free_block(Batch* batch) noexcept nogil:
+    if batch.is_mapped:
+        huge_free(batch, batch.memory_bytes)
+    else:
+        kudu_add(&_malloc_bytes, -<int64_t> batch.memory_bytes)
+        free(batch)
+
+
 cdef void batch_drop(Batch* batch) noexcept nogil:
     cdef size_t size = batch.memory_bytes
     cdef Batch* excess = NULL
-    cdef int kind
+    cdef int kind = CLASSES if size <= SMALL_BYTES or KUDU_WATCHES_BATCHES else _class_of(&size)
     batch_strip(batch)
-    if size <= SMALL_BYTES:
-        free(batch)
-        return
-    kind = _class_of(&size)
     if kind >= CLASSES:
-        free(batch)
+        _free_block(batch)
         return
     pthread_mutex_lock(&KEPT.mutex)
     if KEPT.kept_bytes + size > KEPT_BYTES_MAX:
@@ -117,7 +155,7 @@ cdef void _free_all(Batch* first) noexcept nogil:
     cdef Batch* next
     while first != NULL:
         next = first.next
-        free(first)
+        _free_block(first)
         first = next
 
 
@@ -151,3 +189,4 @@ def drop_all():
     cdef Batch* kept = _take_all()
     pthread_mutex_unlock(&KEPT.mutex)
     _free_all(kept)
+    huge_trim()
