@@ -53,6 +53,7 @@ class Cell:
     compression: str = "none"
     producers: int = 1
     durability: str = "os"      # of the log in an append cell
+    zero_ahead: bool = True     # likewise
     calls_max: int = 1 << 40    # for work that is too slow for the scale
 
 

@@ -23,7 +23,7 @@ from typing import Any
 from bench import ROOT, command_of
 from bench.log.compare import cells, peers
 from bench.log.compare.cells import Cell, Scale
-from bench.log.compare.work import drop_from_page_cache
+from bench.log.compare.work import drop_from_page_cache, warm_free_memory
 
 POOL_BYTES = 2 << 20       # beyond what LZ4 looks back (64 KiB), within a cache
 POOL_ENTRIES_MAX = 1024
@@ -64,10 +64,11 @@ def needed_peer(system: str) -> str | None:
 
 
 class Bench:
-    """Where runs happen. One at a time: two would disturb each other."""
+    """Where runs happen. One at a time: two would disturb each other. `build` has another version of the log."""
 
-    def __init__(self, work: Path, scale: Scale) -> None:
+    def __init__(self, work: Path, scale: Scale, build: Path | None = None) -> None:
         self.work, self.scale = work, scale
+        self._environment = None if build is None else {**os.environ, "PYTHONPATH": str(build)}
         self.native_cache = self._has_cache()
         self.absent = {name: why for name in peers.PEERS if (why := peers.missing(name)) is not None}
 
@@ -109,7 +110,7 @@ class Bench:
                 systems.append(system)
         outcome.runs = {system: [] for system in systems}
         try:
-            with self._prepared(cell, systems) as state:
+            with self.prepared(cell, systems) as state:
                 for number in range(rounds if systems else 0):
                     turn = number % len(systems)
                     for system in systems[turn:] + systems[:turn]:
@@ -152,7 +153,7 @@ class Bench:
         if system in C_FLAGS:
             return self._c_append(cell, system, directory, calls)
         return self._python("append", cell, system, directory, calls=calls, mode=cell.mode, durability=cell.durability,
-                            compression=cell.compression, grouped_calls=cells.GROUPED_CALLS)
+                            compression=cell.compression, grouped_calls=cells.GROUPED_CALLS, zero_ahead=cell.zero_ahead)
 
     def _c_append(self, cell: Cell, system: str, directory: Path, calls: int) -> Result:
         envelope = 0 if system == "c-bare" else cells.envelope_bytes(cell.entry_bytes, calls * cell.batch)
@@ -224,7 +225,7 @@ class Bench:
 
     # -- data that several rounds read ---------------------------------------------------------------------------------
     @contextmanager
-    def _prepared(self, cell: Cell, systems: list[str]) -> Iterator[dict[str, Path]]:
+    def prepared(self, cell: Cell, systems: list[str]) -> Iterator[dict[str, Path]]:
         if cell.kind not in {"scan", "random", "open"} or not systems:
             yield {}
             return
@@ -267,12 +268,14 @@ class Bench:
                 **more: Any) -> Result:
         spec = {"job": job, "system": system, "directory": str(directory), "batch": cell.batch,
                 "entry_bytes": cell.entry_bytes, "pool": str(self.pool(cell.entry_bytes)), **more}
-        return _result_of([*command_of(module), json.dumps(spec)])
+        return _result_of([*command_of(module), json.dumps(spec)], self._environment)
 
     def _c(self, program: str, *arguments: object, lz4: bool = False) -> Result:
         texts = [str(argument) for argument in arguments]
         if not lz4:
-            return _result_of([self._built(program), *texts])
+            command = [self._built(program), *texts]
+            warm_free_memory()
+            return _result_of(command)
         return _result_of([*command_of("log.compare.work"), "--c", self._built(program, shared=True), *texts,
                         "--lz4-lib", str(_lz4_library())])
 
@@ -282,8 +285,8 @@ def _in_entries(result: Result, batch: int) -> Result:
     return {**result, "entries": result["entries"] * batch, "entries_per_s": result["entries_per_s"] * batch}
 
 
-def _result_of(command: list[str]) -> Result:
-    done = subprocess.run(command, capture_output=True, text=True)
+def _result_of(command: list[str], environment: dict[str, str] | None = None) -> Result:
+    done = subprocess.run(command, capture_output=True, text=True, env=environment)
     lines = done.stdout.splitlines()
     if done.returncode not in (0, -signal.SIGKILL) or not lines:
         raise Failed((done.stderr.strip().splitlines() or [f"exit code {done.returncode}"])[-1])

@@ -108,7 +108,7 @@ class KuduLog(Peer):
     def __init__(self, directory: Path, durable: bool, compression: str) -> None:
         self.open(directory, durability="fsync" if durable else "os", compression=compression)
 
-    def open(self, directory: Path, **options: str) -> None:
+    def open(self, directory: Path, **options: object) -> None:
         self.backpressure: type[Exception] = importlib.import_module("kudu_storage.errors").LogBackpressure
         self.log: Any = importlib.import_module("kudu_storage").Log.open(str(directory), create=True, **options)
 
@@ -146,7 +146,7 @@ class KuduLog(Peer):
         return count
 
     @classmethod
-    def with_options(cls, directory: Path, **options: str) -> KuduLog:
+    def with_options(cls, directory: Path, **options: object) -> KuduLog:
         peer = cls.__new__(cls)
         peer.open(directory, **options)
         return peer

@@ -9,10 +9,12 @@ the pool and a few calls to warm up come before.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import gc
 import itertools
 import json
+import mmap
 import os
 import queue
 import resource
@@ -39,6 +41,7 @@ from bench.log.compare.peers import (
 )
 
 WARM_UP_CALLS_MAX = 32
+WARM_BYTES = 256 << 20      # twice what the largest append writes
 
 Spec = dict[str, Any]
 Result = dict[str, Any]
@@ -50,6 +53,7 @@ class Clock:
 
     def __init__(self) -> None:
         gc.collect()
+        warm_free_memory()
         self.cpu, self.wall = self._cpu(), time.perf_counter()
 
     @staticmethod
@@ -62,6 +66,19 @@ class Clock:
         return {"entries": entries, "wall_s": wall, "cpu_s": cpu, "entries_per_s": entries / wall, **more}
 
 
+def warm_free_memory() -> None:
+    """Touch and free the memory that the kernel will hand out next. Each program's time begins right after this.
+
+    A virtual machine may return memory to its host once it has been free for two seconds (free page reporting). The
+    next write to it then costs several times as much as an append, and hits whichever program happens to get it.
+    """
+    with mmap.mmap(-1, WARM_BYTES, flags=mmap.MAP_PRIVATE) as memory:
+        with contextlib.suppress(OSError):      # The kernel may have no huge pages.
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        memory[::mmap.PAGESIZE] = bytes(WARM_BYTES // mmap.PAGESIZE)
+    Path("/proc/self/clear_refs").write_text("5")       # This resets the peak of the resident memory.
+
+
 def read_pool(spec: Spec) -> list[bytes]:
     data = Path(spec["pool"]).read_bytes()
     size = spec["entry_bytes"]
@@ -69,6 +86,9 @@ def read_pool(spec: Spec) -> list[bytes]:
 
 
 def open_peer(spec: Spec) -> Peer:
+    if not spec.get("zero_ahead", True):
+        return KuduLog.with_options(Path(spec["directory"]), durability=spec["durability"],
+                                    compression=spec["compression"], zero_ahead=False)
     if spec.get("durability", "os") != "os":
         return KuduLog.with_options(Path(spec["directory"]), durability=spec["durability"],
                                     compression=spec["compression"])
@@ -345,6 +365,7 @@ def report_and_die(result: Result) -> None:
 def host_c(arguments: list[str]) -> int:
     raw = [os.fsencode(argument) for argument in arguments]
     main = ctypes.CDLL(arguments[0]).main
+    warm_free_memory()
     return int(main(len(raw), (ctypes.c_char_p * (len(raw) + 1))(*raw, None)))
 
 
