@@ -21,6 +21,7 @@ def sync_log(directory: str, writer: LogWriter, disk: Disk) -> None:
     manifest = read_log_manifest(directory)
     is_current = not writer.awaits_recovery     # Otherwise the writer's end may be of an earlier epoch.
     end = Position(*writer.written_end)
+    writer.note_sync()
     with syncing_segments(directory, writer, disk):
         for file in list_segments(directory):
             try:

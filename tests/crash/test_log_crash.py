@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from support.effort import tries
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
+from support.wal.fast_logs import enter_filled_segment, pretend_cores
 from support.wal.log_history import LogScript, Moment, check_reopens, scripted
 
 from kudu_storage import Log
@@ -164,6 +165,17 @@ def test_zero_fill_without_syncs_invents_no_entry_in_a_crash(durability: str, tm
             script.append(7500)
     assert sum(kind == "write" and data == bytes(size) for kind, *_, size, data in script.disk.calls()) == 1
     crash_everywhere(script, counts, tries(2), may_refuse=durability == "os", **options)
+
+
+@pytest.mark.slow
+def test_a_segment_that_was_filled_ahead_invents_no_entry_in_a_crash(tmp_path: Path, counts: Counts,
+                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
+    pretend_cores(monkeypatch, 2)
+    options: dict[str, Any] = {"segment_size": "160KiB", "compression": "none", "durability": "os"}
+    with scripted(tmp_path / "log", **options) as script:
+        enter_filled_segment(script.log, script.disk, lambda: script.append(35_000))
+        script.append(100, 3000)
+    crash_everywhere(script, counts, tries(2), may_refuse=True, **options)
 
 
 @pytest.mark.slow

@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 from support.real_kudu import oracle
 from support.replicas.our_replica import Replica, rows_of
+from support.wal.fast_logs import enter_filled_segment, pretend_cores
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
+from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.replay import replay
 from kudu_storage.schema.row_codec import RowOp
@@ -60,6 +62,16 @@ def test_the_real_tool_reads_an_unclosed_segment_with_zeros_ahead(kudu: oracle.K
         assert log.writer.state["segments_made_ahead"] == 1
         text = "".join(real_dump(kudu, path, "-print_entries=id") for path in sorted(tmp_path.glob("wal-*")))
     assert re.findall(r"^1\.(\d+)@", text, re.MULTILINE) == [str(index) for index in range(1, 101)]
+
+
+def test_the_real_tool_reads_an_unclosed_segment_of_a_fast_log(kudu: oracle.KuduBinaries, tmp_path: Path,
+                                                               monkeypatch: pytest.MonkeyPatch) -> None:
+    pretend_cores(monkeypatch, 2)
+    disk = RecordingDisk()
+    with Log.open(tmp_path, create=True, compression="none", segment_size="512KiB", durability="os", disk=disk) as log:
+        enter_filled_segment(log, disk, lambda: log.append(b"x" * 40_000).wait())
+        text = "".join(real_dump(kudu, path, "-print_entries=id") for path in sorted(tmp_path.glob("wal-*")))
+        assert re.findall(r"^1\.(\d+)@", text, re.MULTILINE) == [str(index + 1) for index in range(log.last.index)]
 
 
 @pytest.mark.parametrize("codec", CODECS)

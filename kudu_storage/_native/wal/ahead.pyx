@@ -5,26 +5,33 @@
 The thread that sets AHEAD_BUSY works without the mutex, and is the only one to touch the file. Failures are no failures of the log.
 
 It is synced with its header before it counts as made, so a roll only gives it its name.
+
+It may be filled with zeros. They spare a synced log the file system's metadata. For a fast log without syncs, they make
+the kernel provide the file's pages on another core, which is half the cost of an append.
 """
 
 cdef enum:
     AHEAD_SHARE = 4                     # the next segment is made when a quarter of this one is full
-    # Zeros double the bytes that the disk writes. With larger groups than this, a log waits for bandwidth more than for syncs.
+    # With larger groups than this, a synced log waits for bandwidth, which zeros would halve. Others get their pages cheaply.
     ZEROED_GROUP_BYTES_MAX = 128 << 10
     # The log's syncs queue behind the zeros. So these are written in bursts, between which the log advances by a third as much.
     ZEROS_BURST_BYTES = 512 << 10
+    # A slower log without syncs would gain little, and its zeros could reach the disk before its entries replace them.
+    FAST_SEGMENT_US = 250000
+    UNSYNCED_MARGIN_SHARE = 16          # Its zeros end when this fraction of the active segment is left.
 
 
 # -- when --------------------------------------------------------------------------------------------------------------
 cdef void ahead_want(LogCore* core) noexcept nogil:
     """The group-commit leader calls it after each group, with the mutex held: have the next segment made if the log
-    is busy. It is busy if it has rolled before and its segment is allocated whole and a quarter full. Not for
-    segments that are no larger than what an idle log may hold.
+    is busy. It is busy if it has rolled before and its segment is allocated whole and a quarter full. A fast log
+    needs all the time that it can get, and does not wait for that quarter. Not for segments that are no larger than what an
+    idle log may hold.
     """
     if core.ahead.state == AHEAD_WANTED and core.offset >= core.ahead.resume_offset:
         _list(core)
     if core.ahead.state != AHEAD_NONE or core.rolls == 0 or core.segment_bytes <= FIRST_ALLOCATION \
-            or core.allocated < core.segment_bytes or core.offset < core.segment_bytes // AHEAD_SHARE \
+            or core.allocated < core.segment_bytes or (core.offset < core.segment_bytes // AHEAD_SHARE and not core.was_fast) \
             or core.ahead.tried_sequence == core.sequence + 1 or core.closing:
         return
     core.ahead.sequence = core.ahead.tried_sequence = core.sequence + 1
@@ -33,10 +40,23 @@ cdef void ahead_want(LogCore* core) noexcept nogil:
     _list(core)
 
 
+cdef void ahead_note_roll(LogCore* core) noexcept nogil:
+    """The group-commit leader calls it for each new segment, while the counts are still those of the previous one."""
+    cdef int64_t now_us = monotonic_us()
+    core.was_fast = core.zero_ahead and core.has_spare_core and core.durability == DURABILITY_OS \
+        and now_us < kudu_load(&core.fast_until_us) and _has_moderate_groups(core)
+    kudu_store(&core.fast_until_us, now_us + FAST_SEGMENT_US)
+
+
+cdef inline bint _has_moderate_groups(const LogCore* core) noexcept nogil:
+    return core.offset < core.segment_groups * ZEROED_GROUP_BYTES_MAX
+
+
 cdef inline bint _gains_by_zeros(const LogCore* core) noexcept nogil:
-    """Small groups write their own zeros. The group-commit leader calls it, or a holder of the mutex while there is none."""
-    return core.zero_ahead and core.durability == DURABILITY_FSYNC and core.small_groups < SMALL_GROUPS_MIN \
-        and core.offset < core.segment_groups * ZEROED_GROUP_BYTES_MAX
+    """Small synced groups write their own. The group-commit leader calls it, or a holder of the mutex while there is none."""
+    if core.durability != DURABILITY_FSYNC:
+        return core.was_fast
+    return core.zero_ahead and core.small_groups < SMALL_GROUPS_MIN and _has_moderate_groups(core)
 
 
 cdef void ahead_make(LogCore* core, bint gives_way) noexcept nogil:
@@ -44,26 +64,27 @@ cdef void ahead_make(LogCore* core, bint gives_way) noexcept nogil:
     after a burst of zeros. Call with the mutex held; it is free while the disk is at work.
     """
     cdef int status = 0
-    cdef bint writes_zeros, has_ended_burst = False
-    # In the active segment's last quarter, it matters more that the next one is ready in time than that it has zeros.
-    cdef int64_t last_quarter = core.segment_bytes - core.segment_bytes // AHEAD_SHARE
+    cdef bint writes_zeros, has_ended_burst = False, is_synced = core.durability != DURABILITY_OS
+    # Near the active segment's end, it matters more that the next one is ready in time than that it has zeros.
+    cdef int64_t late_offset = core.segment_bytes - core.segment_bytes // (AHEAD_SHARE if is_synced else UNSYNCED_MARGIN_SHARE)
     if core.ahead.state != AHEAD_WANTED:
         return
     core.ahead.state = AHEAD_BUSY
     while status == 0 and not (core.ahead.unwanted or core.closing or core.poison_errno):
         if gives_way and has_ended_burst:
             core.ahead.state = AHEAD_WANTED
-            core.ahead.resume_offset = min(core.seen_offset + ZEROS_BURST_BYTES // 3, last_quarter)
+            core.ahead.resume_offset = min(core.seen_offset + ZEROS_BURST_BYTES // 3, late_offset)
             return
         if gives_way and pool_is_wanted():
             core.ahead.state = AHEAD_WANTED
             _list(core)
             return
-        writes_zeros = core.ahead.wants_zeros and core.seen_offset < last_quarter
+        writes_zeros = core.ahead.wants_zeros and core.seen_offset < late_offset
         pthread_mutex_unlock(&core.mutex)
         status = _step(core, writes_zeros)
         pthread_mutex_lock(&core.mutex)
-        has_ended_burst = writes_zeros and core.ahead.zeroed % ZEROS_BURST_BYTES == 0 and core.ahead.zeroed < core.ahead.allocated
+        has_ended_burst = is_synced and writes_zeros and core.ahead.zeroed % ZEROS_BURST_BYTES == 0 \
+            and core.ahead.zeroed < core.ahead.allocated
     if status == 1 and not (core.ahead.unwanted or core.closing or core.poison_errno):
         core.ahead.state = AHEAD_READY
         watch_idle(core)
@@ -200,7 +221,8 @@ cdef int _zero_step(LogCore* core) noexcept nogil:
     cdef int64_t begin = core.ahead.zeroed, end = write_zeros(core, core.ahead.fd, begin, core.ahead.allocated)
     if end < 0:
         return <int> end
-    core.ops.start_writing(core.disk, core.ahead.fd, begin, end - begin)
+    if core.durability != DURABILITY_OS:
+        core.ops.start_writing(core.disk, core.ahead.fd, begin, end - begin)
     core.ahead.zeroed = end
     return 0
 

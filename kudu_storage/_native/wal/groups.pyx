@@ -154,6 +154,7 @@ cdef int _open_segment(LogCore* core) noexcept nogil:
         drop_segment(core)
         core.sequence = sequence - 1        # If the file is still there, the next one replaces it.
         return status
+    ahead_note_roll(core)
     core.offset = header
     core.allocated = allocated
     core.zeroed = zeroed

@@ -239,6 +239,7 @@ cdef class LogWriter:
         term, last_term, next_index: where the log goes on: terms of new entries and of the last one.
         idle_s: without a group for so long, or up to twice that, the log lets go of space beyond 64 KiB.
         zero_ahead: write zeros ahead of small groups.
+        has_spare_core: the process can run two threads at once, so the pool may write those zeros for a log without syncs.
         lock: device and inode of the directory's lock file, if the caller holds it: the log notices when the directory is gone.
         truncations: where to tell what was replaced. Default: one of its own.
         disk: the file system.
@@ -250,8 +251,8 @@ cdef class LogWriter:
                   int durability=0, double interval_s=0.05, int64_t segment_bytes=8 << 20,
                   size_t queued_bytes_max=4 << 20, size_t cache_bytes_max=16 << 20, int64_t sequence=0, int64_t term=1,
                   int64_t last_term=0, int64_t next_index=1, uint64_t last_timestamp=0, double idle_s=5.0,
-                  bint zero_ahead=True, tuple lock=(0, 0), Truncations truncations=None, Disk disk not None=Disk(),
-                  ServerKey key=None, uint64_t writer_id=0):
+                  bint zero_ahead=True, bint has_spare_core=False, tuple lock=(0, 0), Truncations truncations=None,
+                  Disk disk not None=Disk(), ServerKey key=None, uint64_t writer_id=0):
         cdef bytes encoded = os.fsencode(path)
         self.path = path
         self.disk = disk
@@ -273,7 +274,7 @@ cdef class LogWriter:
         self.core.interval_us = <int64_t> (interval_s * 1e6)
         self.core.segment_bytes = segment_bytes
         self.core.idle_us = max(<int64_t> (idle_s * 1e6), 1000)
-        self.core.zero_ahead = zero_ahead
+        self.core.zero_ahead, self.core.has_spare_core = zero_ahead, has_spare_core
         self.core.lock_device, self.core.lock_inode = lock
         self.truncations = Truncations() if truncations is None else truncations
         truncations_retain(self.truncations.list)
@@ -757,6 +758,10 @@ cdef class LogWriter:
         with nogil:
             ready = ahead_prepare(self.core)
         return ready
+
+    def note_sync(self):
+        """The caller syncs the active segment itself. That takes its zeros to the disk, so the log does not count as fast."""
+        kudu_store(&self.core.fast_until_us, 0)
 
     def roll(self, int64_t sequence):
         """Close the segment `sequence` if it is the active one and has entries. The next append starts a new segment.

@@ -21,6 +21,7 @@ from kudu_storage.errors import (
     OutOfMemory,
 )
 from kudu_storage.process.descriptors import require_descriptors
+from kudu_storage.process.machine_cores import usable_cores
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.closed_segments import ClosedSegments
@@ -199,7 +200,7 @@ def _make_writer(directory: LogDirectory, options: LogOptions, header: SegmentHe
     writer = LogWriter(
         directory.path, header_before=before, header_after=after, codec=options.codec, durability=options.durability,
         interval_s=options.interval_s, segment_bytes=options.segment_bytes, queued_bytes_max=options.queued_bytes_max,
-        zero_ahead=options.zero_ahead,
+        zero_ahead=options.zero_ahead, has_spare_core=options.durability == OS and usable_cores() >= 2,
         cache_bytes_max=options.cache_bytes_max, sequence=recovered.sequence, term=max(last.term, term),
         last_term=last.term, next_index=last.index + 1, last_timestamp=recovered.last_timestamp,
         lock=directory.identity, truncations=truncations, disk=directory.disk,

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from kudu_servers.base import lifecycle, memory
 from kudu_storage.cli.plugged import ENTRY_POINTS
 from kudu_storage.local_replica.replicated import _log_applier
+from kudu_storage.process import machine_cores
 from kudu_storage.tablet.scans import served_scan
 
 _CPUS = {0, 1}
@@ -55,6 +56,7 @@ def install() -> None:
     os.sched_getaffinity = lambda _: _CPUS
     os.cpu_count = os.process_cpu_count = lambda: len(_CPUS)
     # Nor may anything else that the product asks the machine for.
+    machine_cores._quota = lambda: len(_CPUS)
     memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
     lifecycle.ProcessMemory = lambda: None
     served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached

@@ -1,12 +1,22 @@
-"""The memory limit of a process's control group is found in the layouts that the kernel documents."""
+"""The limits of a process's control group are found in the layouts that the kernel documents."""
 from __future__ import annotations
+
+import os
 
 import pytest
 
-from kudu_storage.process import machine_memory
+from kudu_storage.process import control_groups, machine_cores, machine_memory
 
 NONE = "9223372036854771712"
 MOUNT = "40 36 0:36 {} {{}}/{} rw,relatime shared:9 - {} cgroup rw{}"
+
+
+def lay_out(tmp_path, monkeypatch, groups, mounts, files):
+    for name, text in {**files, "cgroup": groups, "mountinfo": mounts.format(tmp_path)}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    monkeypatch.setattr(control_groups, "_OWN_GROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(control_groups, "_GROUPS_ROOT", tmp_path)
 
 
 @pytest.mark.parametrize(("groups", "mounts", "files"), [
@@ -28,9 +38,19 @@ MOUNT = "40 36 0:36 {} {{}}/{} rw,relatime shared:9 - {} cgroup rw{}"
                  id="a process outside its namespace"),
     pytest.param("nonsense", "nonsense", {"memory.max": "1000", "memory.high": "\0"}, id="unreadable lines")])
 def test_the_lowest_limit_that_applies_is_found(tmp_path, monkeypatch, groups, mounts, files):
-    for name, text in {**files, "cgroup": groups, "mountinfo": mounts.format(tmp_path)}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{text}\n")
-    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", tmp_path / "cgroup")
-    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
+    lay_out(tmp_path, monkeypatch, groups, mounts, files)
     assert machine_memory.machine_bytes() == 1000
+
+
+@pytest.mark.parametrize(("groups", "mounts", "files", "cores"), [
+    pytest.param("0::/a/b", "", {"a/b/cpu.max": "max 100000", "a/cpu.max": "150000 100000"}, 1.5, id="a parent"),
+    pytest.param("0::/", "", {"cpu.max": "800000 100000"}, 4, id="more than the affinity"),
+    pytest.param("4:cpu,cpuacct:/a", MOUNT.format("/", "both", "cgroup", ",cpu,cpuacct"),
+                 {"both/a/cpu.cfs_quota_us": "25000", "both/a/cpu.cfs_period_us": "50000"}, 0.5, id="version 1"),
+    pytest.param("4:cpu:/", "", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 4, id="no quota"),
+    pytest.param("nonsense", "nonsense", {"cpu.max": "1 0"}, 4, id="unreadable lines")])
+def test_a_cpu_quota_lowers_the_usable_cores(tmp_path, monkeypatch, groups, mounts, files, cores):
+    lay_out(tmp_path, monkeypatch, groups, mounts, files)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2, 3})
+    monkeypatch.setattr(machine_cores, "_quota", machine_cores._quota.__wrapped__)
+    assert machine_cores.usable_cores() == cores

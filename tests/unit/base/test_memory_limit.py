@@ -19,7 +19,7 @@ from kudu_storage import Log
 from kudu_storage._native.base import buffer_pool
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.limits import MIB
-from kudu_storage.process import machine_memory
+from kudu_storage.process import control_groups
 from kudu_storage.tablet.maintenance.policies import Policy
 from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
 from kudu_storage.tablet.scheduler import Scheduler
@@ -117,8 +117,8 @@ def test_without_the_flag_the_limit_follows_the_control_group(tmp_path, monkeypa
     (tmp_path / "cgroup").write_text(f"{line}\n")
     (tmp_path / file).parent.mkdir(parents=True)
     (tmp_path / file).write_text(f"{400 * MIB}\n")
-    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", tmp_path / "cgroup")
-    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(control_groups, "_OWN_GROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(control_groups, "_GROUPS_ROOT", tmp_path)
 
     async def main():
         async with started(0) as server:

@@ -24,7 +24,7 @@ from support.thread_limit import thread_limit
 
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
-from kudu_storage.process import machine_memory
+from kudu_storage.process import control_groups
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action
@@ -799,8 +799,8 @@ def test_an_invalid_budget_is_refused(clock: ManualClock) -> None:
 def test_the_budget_follows_the_memory_limit_of_the_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = default_budget_bytes()
     limit = tmp_path / "memory.max"
-    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", tmp_path / "cgroup")
-    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(control_groups, "_OWN_GROUPS", tmp_path / "cgroup")
+    monkeypatch.setattr(control_groups, "_GROUPS_ROOT", tmp_path)
     for text, budget in (("max\n", None), (str(1 << 60), None), ("536870912\n", 256 * MIB), ("1", 64 * MIB),
                          ("", None)):
         limit.write_text(text)
@@ -813,8 +813,8 @@ def test_the_budget_follows_the_memory_limit_of_the_container(tmp_path: Path, mo
                                                   ("4:memory:", "memory/{}/memory.limit_in_bytes")])
 def test_the_budget_follows_the_lowest_limit_of_nested_control_groups(tmp_path, monkeypatch, line, limit_file):
     (own := tmp_path / "cgroup").write_text(f"5:cpu,cpuacct:/other\n{line}/system.slice/kudu.service\n")
-    monkeypatch.setattr(machine_memory, "_OWN_GROUPS", own)
-    monkeypatch.setattr(machine_memory, "_GROUPS_ROOT", tmp_path)
+    monkeypatch.setattr(control_groups, "_OWN_GROUPS", own)
+    monkeypatch.setattr(control_groups, "_GROUPS_ROOT", tmp_path)
     for group, limit_mib, budget_mib in (("system.slice/kudu.service", 512, 256), ("system.slice", 1024, 256),
                                          ("system.slice", 256, 128), ("other", 128, 128)):
         (path := tmp_path / limit_file.format(group)).parent.mkdir(parents=True, exist_ok=True)
