@@ -94,6 +94,7 @@ NATIVE_IN = {
         "rows.wanted_keys": "the keys and requests of those lookups",
         "scans.point_reader": "their rows",
         "wal.batch": "the buffers that logs keep, for the memory page",
+        "wal.huge_pages": "the batches that malloc does not count, for the memory limit",
         "wal.log_caches": "the limit that the caches of all logs share",
     },
 }

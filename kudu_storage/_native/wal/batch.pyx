@@ -4,7 +4,7 @@ M1  What is kept is at most KEPT_BYTES_MAX, over all logs of the process; `kept_
 M2  A block is kept in the class of its size; it is given to batches that need no more than that, and little less.
 M3  The mutex is taken after any other and held for some instructions only. A fork's child starts with nothing kept.
 M4  Large blocks come from huge pages (huge_pages.pyx) only beyond the most that blocks have ever had from malloc, since its
-    heaps may still hold that much. That mark begins at 2 MiB, so a process with little in its logs has no huge page.
+    heaps may still hold that much.
 Builds with AddressSanitizer take each batch from malloc and keep nothing, so that its end and its end of life are watched.
 """
 
@@ -26,7 +26,7 @@ memset(&KEPT, 0, sizeof(Kept))
 pthread_mutex_init(&KEPT.mutex, NULL)
 # Of the blocks from malloc, in use or kept. Both are changed atomically; a race may lose a little of the peak.
 cdef int64_t _malloc_bytes = 0
-cdef int64_t _malloc_peak_bytes = HUGE_PAGE_BYTES
+cdef int64_t _malloc_peak_bytes = 0
 
 cdef extern from * nogil:
     """

@@ -6,7 +6,9 @@ H1  A block consists of whole small pages, and is unmapped by itself. So no bloc
     cannot join what is left of them into a huge page again.
 H2  Beyond the blocks, only the rest of the huge page in which the last one ends is resident.
 H3  The blocks take at most MAPPED_BYTES_MAX. Each may become a mapping of its own, and a process may have only 65,530.
-H4  The mutex is taken after any other. A fork's child begins a new region.
+H4  Blocks are given only while they are asked for fast. The fault of a huge page can take milliseconds, if the kernel has to
+    compact memory or a virtual machine's host has to provide it. A log that grows slowly would gain nothing for that delay.
+H5  The mutex is taken after any other. A fork's child begins a new region.
 """
 
 cdef enum:
@@ -27,8 +29,12 @@ cdef struct Region:
     pthread_mutex_t mutex
     uint8_t* rest                   # where the next block begins
     size_t rest_bytes
+    size_t asked_bytes              # since `asked_since_us`; at most a huge page
+    int64_t asked_since_us
+    int64_t fast_until_us
 
 cdef Region REGION
+cdef int64_t _fast_us = 10000       # It is fast to ask for a huge page's worth within this time. Under the mutex.
 cdef int64_t _mapped_bytes = 0      # of all blocks; kudu_add, kudu_load
 
 
@@ -47,7 +53,8 @@ cdef void* huge_take(size_t size) noexcept nogil:
     if size > HUGE_PAGE_BYTES or size % <size_t> getpagesize():
         return NULL
     pthread_mutex_lock(&REGION.mutex)
-    if kudu_load(&_mapped_bytes) + <int64_t> size <= MAPPED_BYTES_MAX and (size <= REGION.rest_bytes or _begin_region()):
+    if _note_asked(size) and kudu_load(&_mapped_bytes) + <int64_t> size <= MAPPED_BYTES_MAX \
+            and (size <= REGION.rest_bytes or _begin_region()):
         block = REGION.rest
         REGION.rest += size
         REGION.rest_bytes -= size
@@ -66,6 +73,19 @@ cdef void huge_trim() noexcept nogil:
     pthread_mutex_lock(&REGION.mutex)
     _end_region()
     pthread_mutex_unlock(&REGION.mutex)
+
+
+cdef bint _note_asked(size_t size) noexcept nogil:
+    """Return whether blocks are asked for fast (H4). Call with the mutex held."""
+    cdef int64_t now_us = monotonic_us()
+    if REGION.asked_bytes == 0:
+        REGION.asked_since_us = now_us
+    REGION.asked_bytes += size
+    if REGION.asked_bytes > HUGE_PAGE_BYTES:
+        if now_us - REGION.asked_since_us < _fast_us:
+            REGION.fast_until_us = now_us + _fast_us
+        REGION.asked_bytes = 0
+    return now_us < REGION.fast_until_us
 
 
 cdef bint _begin_region() noexcept nogil:
@@ -91,6 +111,14 @@ cdef void _unmap_pages(void* pages, size_t size) noexcept nogil:
     madvise(pages, size, KUDU_MADV_COLD)
     if munmap(pages, size) != 0:        # The process has too many mappings for another hole.
         madvise(pages, size, MADV_DONTNEED)
+
+
+def set_fast_time(double seconds):
+    """For tests: within what time a huge page's worth of blocks has to be asked for (H4)."""
+    global _fast_us
+    pthread_mutex_lock(&REGION.mutex)
+    _fast_us = <int64_t> (seconds * 1e6)
+    pthread_mutex_unlock(&REGION.mutex)
 
 
 def mapped_bytes():

@@ -161,7 +161,8 @@ class Log(LogAppender):
                 for a week. `stats()["scrub"]` has the results.
             scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
             zero_ahead: Write zeros ahead of small appends. That makes them and their syncs cheaper on ext4, but can
-                double the bytes that the disk writes. In a shared log, it applies to this process's appends.
+                double the bytes that the disk writes. For a fast log with durability "os", a thread writes them if the
+                process has two cores. In a shared log, it applies to this process's appends.
             restore_if_missing: If the directory is missing or empty, restore its latest state from `archive`, where it
                 has the last part of `path` as its name. It then replaces all other directories of that name. `create`
                 applies only if the archive lacks the name; one that cannot be reached is an error, and so is a

@@ -16,7 +16,7 @@ PRELUDE = """
 import json, os, random, re, sys
 from kudu_storage import Log
 from kudu_storage._native.wal.batch import drop_all
-from kudu_storage._native.wal.huge_pages import mapped_bytes
+from kudu_storage._native.wal.huge_pages import mapped_bytes, set_fast_time
 
 def resident_bytes():
     with open("/proc/self/smaps_rollup") as file:
@@ -26,6 +26,7 @@ def append(size):
     log.append(noise[log.last.index % 1000:][:size]).wait()
     return log.get(log.last.index)
 
+set_fast_time(1000)
 dice = random.Random(1)
 noise = memoryview(dice.randbytes(2 << 20))
 log = Log.open(sys.argv[1], create=True, durability="os", compression="none", cache_size="16MiB")
@@ -44,6 +45,15 @@ def result_of(program, tmp_path):
 def test_a_process_with_few_batches_takes_no_huge_page(tmp_path):
     assert result_of("""
 for _ in range(20):
+    append(64 << 10)
+print(mapped_bytes())
+""", tmp_path) == 0
+
+
+def test_a_cache_that_grows_slowly_takes_no_huge_page(tmp_path):
+    assert result_of("""
+set_fast_time(1e-6)
+for _ in range(100):
     append(64 << 10)
 print(mapped_bytes())
 """, tmp_path) == 0
