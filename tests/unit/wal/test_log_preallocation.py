@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from support.waiting import wait_until
+from support.wal.fast_logs import pretend_cores
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -74,7 +75,9 @@ def calls_since(disk: RecordingDisk, mark: int) -> list[tuple[str, str]]:
 # -- used --------------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("how", PREPARED)
 @pytest.mark.parametrize("durability", ["fsync", "os", "interval:3600s"])
-def test_a_roll_only_renames_the_preallocated_segment(durability: str, how: str, tmp_path: Path) -> None:
+def test_a_roll_only_renames_the_preallocated_segment(durability: str, how: str, tmp_path: Path,
+                                                      monkeypatch: pytest.MonkeyPatch) -> None:
+    pretend_cores(monkeypatch, 1)       # A fast log would begin the segment after the next right after the roll.
     disk = RecordingDisk()
     with opened(tmp_path, disk, durability=durability) as log:
         make_ahead(log, how)

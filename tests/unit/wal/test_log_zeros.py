@@ -7,6 +7,7 @@ import random
 import time
 
 import pytest
+from support.wal.fast_logs import pretend_cores
 
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
@@ -72,7 +73,8 @@ def test_zeros_stay_within_segments_and_behind_each_piece_of_a_group(durability,
 @pytest.mark.parametrize(("durability", "sizes", "is_zeroed"), [
     ("fsync", [64 * KIB] * 4, True), ("fsync", [256 * KIB], False), ("os", [64 * KIB] * 4, False),
     ("fsync", [64 * KIB] * 13, False)])     # The last leaves too little time before the roll.
-def test_the_next_segment_is_zeroed_for_a_log_that_waits_for_syncs(durability, sizes, is_zeroed, tmp_path):
+def test_the_next_segment_is_zeroed_for_a_log_that_waits_for_syncs(durability, sizes, is_zeroed, tmp_path, monkeypatch):
+    pretend_cores(monkeypatch, 1)       # test_log_fast_segments.py has the log without syncs that has a spare core.
     disk, dice = RecordingDisk(), random.Random(1)
     payloads = [dice.randbytes(size) for size in sizes]
     with Log.open(tmp_path, create=True, disk=disk, durability=durability, segment_size="1MiB") as log:
