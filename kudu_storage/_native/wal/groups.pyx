@@ -36,7 +36,6 @@ cdef void _note_duration(Durations* durations, int64_t began_us) noexcept nogil:
         bucket += 1
     kudu_store(&durations.counts[bucket], durations.counts[bucket] + 1)
     kudu_store(&durations.total_us, durations.total_us + took_us)
-    kudu_store(&durations.last_us, took_us)
 
 
 cdef int sync_segment(LogCore* core) noexcept nogil:

@@ -696,13 +696,13 @@ cdef class LogWriter:
         """Ask for one word on the eventfd when a group ends; True: no need to wait, the token is settled."""
         return token._settle(token._state(arms=True))
 
-    def hurry(self, bint may_linger=False):
-        """A caller waits: let the pool write now. With `may_linger`, it pauses first if a group is in flight."""
+    def hurry(self):
+        """A caller waits: let the pool write now."""
         if self.is_foreign():
             raise self._foreign()
         cdef bint alone = False
         pthread_mutex_lock(&self.core.mutex)
-        self.core.urgent |= not (may_linger and self.core.pumping)
+        self.core.urgent = True
         self.core.eager_serial = self.core.next_serial - 1
         if self.core.queue_first != NULL:
             core_schedule(self.core)
