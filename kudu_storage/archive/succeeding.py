@@ -96,7 +96,7 @@ def late_writes(service: Service) -> Iterator[str]:
 def writes_of_copies(catalog: Catalog, source: SourceDir) -> Iterator[str]:
     """Say which copies of a source may have become the service without a word, since only they have gone on."""
     for service in catalog.services:
-        for copy in service.current if service.is_unclaimed and source not in service.sources else ():
+        for copy in service.current if service.is_unclaimed and not service.source(source.directory_id) else ():
             if (copy.restored_from == source.directory_id or copy.tablet_ids & source.tablet_ids) \
                     and copy.first_used > source.last_used:
                 yield (f"only its copy {copy} has been in use since; if that is the real service, "

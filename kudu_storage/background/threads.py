@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate, StepEvent
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
@@ -21,6 +22,9 @@ from kudu_storage.process.unpatched import original
 
 _running: dict[int, Thread | None] = {}     # by the system's identifier
 after_fork_in_child(_running.clear)
+_TIMER_THREADS_MAX: Final = 8
+_timing: set[IdleTimer] = set()     # those that have a thread
+after_fork_in_child(_timing.clear)
 
 
 def new_lock() -> _thread.LockType:
@@ -103,18 +107,19 @@ class IdleTimer:
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._due_at = 0.0
-        self._is_running = False
         self._cancelled = Gate()
 
     def restart(self, function: Callable[[], object]) -> bool:
-        """Return False if no thread can be started. Callers take turns, and all give the same function."""
+        """Return False if it gets no thread, as when many others have one. Callers take turns, with one function."""
         self._due_at = time.monotonic() + self._interval_s
-        if not self._is_running:
-            self._is_running = True
+        if self not in _timing:
+            if len(_timing) >= _TIMER_THREADS_MAX:
+                return False
+            _timing.add(self)
             try:
                 start_thread(lambda: self._run(function))
             except RuntimeError:
-                self._is_running = False
+                _timing.discard(self)
                 return False
         return True
 
@@ -123,11 +128,14 @@ class IdleTimer:
         self._cancelled.release()
 
     def _run(self, function: Callable[[], object]) -> None:
-        while not self._cancelled.wait(self._due_at - time.monotonic()):
-            if time.monotonic() >= self._due_at:
-                self._is_running = False        # First, so that the call follows any restart() that found it running.
-                function()
-                return
+        try:
+            while not (is_cancelled := self._cancelled.wait(self._due_at - time.monotonic())) \
+                    and time.monotonic() < self._due_at:
+                pass
+        finally:
+            _timing.discard(self)       # First, so that the call follows any restart() that found it running.
+        if not is_cancelled:
+            function()
 
 
 def system_ident() -> int:

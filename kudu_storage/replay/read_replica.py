@@ -35,6 +35,7 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import named_stores, newest_flushed
 from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.wal.report import Problem, SegmentReport
+from kudu_storage.wal.segment_writers import is_of_sole_voter
 
 if TYPE_CHECKING:
     from kudu_storage.replay.spill import Spill
@@ -85,8 +86,11 @@ class ReadReplica:
         """Return whether the files prove that the operations without a COMMIT are committed.
 
         The metadata names the voters at the log's end, so the whole log must be intact, and they must not be changing.
+        Without it, the last segment may say that a sole voter has written it.
         """
-        return metadata.is_sole_voter and self.replayer.problem is None and not self.log.goes_on_unread \
+        is_sole_voter = metadata.is_sole_voter if metadata.consensus is not None \
+            else any(is_of_sole_voter(segment.header) for segment in self.log.segments[-1:])
+        return is_sole_voter and self.replayer.problem is None and not self.log.goes_on_unread \
             and all(op_type != CHANGE_CONFIG_OP for _, _, op_type, *_ in self.replayer.window.places())
 
     def finish(self, *, include_pending: bool) -> None:

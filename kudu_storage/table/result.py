@@ -98,6 +98,8 @@ class ScanResult:
     Any library that supports the Arrow C stream interface can read it, repeatedly and without copying.
     """
 
+    _source: Source | None = None       # A result from a shared tablet's owner of release 0.6 lacks it.
+
     def __init__(self, schema: Schema, blocks: Sequence[ColumnBlock], _source: Source | None = None) -> None:
         self._source = _source
         self.schema = schema

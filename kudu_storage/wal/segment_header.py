@@ -26,6 +26,7 @@ class SegmentHeader:
     codec: int
     schema: bytes
     writer: SegmentWriter | None = None
+    is_sole_voter: bool = False
 
     def parts(self) -> tuple[bytes, bytes]:
         """Return the bytes before and after the sequence number. Raises InvalidArgument if they do not fit into a
@@ -35,7 +36,7 @@ class SegmentHeader:
         before = pb.LogSegmentHeaderPB(tablet_id=self.tablet_id)
         if self.codec > 1:
             header.compression_codec = self.codec
-        extras = b"" if self.writer is None else self.writer.header_field()
+        extras = b"" if self.writer is None else self.writer.header_field(is_sole_voter=self.is_sole_voter)
         parts = before.SerializePartialToString(), header.SerializePartialToString() + extras
         if sum(map(len, parts)) > SEGMENT_HEADER_BYTES_MAX - _SEQUENCE_BYTES_MAX:
             raise InvalidArgument(f"a schema of {len(parts[1])} bytes does not fit into a segment header")

@@ -30,11 +30,12 @@ class SegmentWriter(NamedTuple):
     def _checksum(self) -> int:
         return crc32c(struct.pack("<3Q", *self))
 
-    def header_field(self) -> bytes:
+    def header_field(self, *, is_sole_voter: bool = False) -> bytes:
         """Return the bytes that add this writer to a serialized LogSegmentHeaderPB."""
         writer = pb.SegmentWriterPB(id=self.id, first_sequence=self.first_sequence, previous_id=self.previous_id,
                                     checksum=self._checksum)
-        return pb.SegmentHeaderExtrasPB(writer=writer).SerializeToString()
+        extras = pb.SegmentHeaderExtrasPB(writer=writer, sole_voter=self.id if is_sole_voter else None)
+        return extras.SerializeToString()
 
 
 def writer_of(header: pb.LogSegmentHeaderPB) -> SegmentWriter | None:
@@ -53,6 +54,13 @@ def writer_id_of(header: pb.LogSegmentHeaderPB) -> int:
     """Return 0 if it is unknown."""
     writer = writer_of(header)
     return 0 if writer is None else writer.id
+
+
+def is_of_sole_voter(header: pb.LogSegmentHeaderPB) -> bool:
+    """Return whether a segment records that its tablet's only voter has written it."""
+    writer = writer_of(header)
+    return writer is not None \
+        and pb.SegmentHeaderExtrasPB.FromString(header.SerializePartialToString()).sole_voter == writer.id
 
 
 def continues(before: pb.LogSegmentHeaderPB, after: pb.LogSegmentHeaderPB) -> bool:

@@ -18,6 +18,7 @@ from released.earlier_build import COMMIT, SHARING_COMMIT, earlier_packages
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
+from kudu_storage.changes import Upserted
 
 pytestmark = pytest.mark.real_time
 
@@ -284,3 +285,18 @@ def test_two_releases_share_consumers_log_gc_the_archive_and_the_scrub(tmp_path,
         numbers = [int(key.split()[1]) for key in keys if key.startswith(name)]
         assert (numbers if kind == "log" else sorted(numbers)) == list(range(len(numbers)))
         assert len(numbers) >= count if ending == "killed" and name != current.name else len(numbers) == count
+
+
+def test_a_guest_reads_the_changes_and_ranges_of_an_owner_of_the_previous_release(tmp_path):
+    program = ("import sys; from kudu_storage import Tablet, schema_of\n"
+               "with Tablet.open('t', create=schema_of({'id': 'int64 key'}), shared=True): input('open\\n')")
+    environment = {**os.environ, "PYTHONPATH": str(earlier_packages(SHARING_COMMIT))}
+    with subprocess.Popen([sys.executable, "-c", program], cwd=tmp_path, env=environment, text=True,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+        assert owner.stdout.readline() == "open\n"
+        with Tablet.open(tmp_path / "t", shared=True) as guest:
+            guest.insert((1,))
+            with guest.changes(follow=False) as stream:
+                assert [event.rows.to_rows() for event in stream if isinstance(event, Upserted)] == [[(1,)]]
+            assert guest.get_range(0, 9) == [(1,)]
+        owner.communicate("\n", timeout=WAIT_S)

@@ -3,7 +3,8 @@
 G1  A term, with this server's vote for itself, is durable before its first operation is queued.
 G2  The server leads without asking a peer only if it is the configuration's only voter.
 G3  A COMMIT gets no sync of its own while writes go on. In a log that syncs each group, it is written with the next
-    operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation.
+    operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation,
+    and the segment's header tells a replay without metadata that it is committed.
 """
 from __future__ import annotations
 
@@ -11,7 +12,7 @@ import contextlib
 from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.step_lock import StepLock
@@ -25,6 +26,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.ports import LogToken
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log
+from kudu_storage.wal.log.local import LocalBackend
 from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.options import FSYNC
 
@@ -63,6 +65,7 @@ class WalSink:
         message.current_term, message.voted_for = term, self._uuid
         write_consensus_metadata(self._cmeta_path, message, disk=self._disk)
         self.log.term = term
+        cast(LocalBackend, self.log._backend).note_sole_voter()     # A replay then needs no COMMIT (G3).
         return term
 
     def next_index(self) -> int:

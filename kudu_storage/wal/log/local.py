@@ -101,7 +101,13 @@ class LocalBackend(WritableBackend):
                     _release(self.directory, self.archive)
 
     def set_schema(self, schema: bytes) -> None:
-        header = dataclasses.replace(self._header, schema=schema)
+        self._set_header(dataclasses.replace(self._header, schema=schema))
+
+    def note_sole_voter(self) -> None:
+        """Record in new segments that the tablet's only voter writes them."""
+        self._set_header(dataclasses.replace(self._header, is_sole_voter=True))
+
+    def _set_header(self, header: SegmentHeader) -> None:
         _, after = header.parts()
         with self.mutex:
             self.require_open()

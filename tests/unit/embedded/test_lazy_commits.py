@@ -1,6 +1,7 @@
 """A COMMIT waits for the next operation (log_sink.G3), and no reader of the tablet's files can tell by the rows."""
 from __future__ import annotations
 
+import contextlib
 import errno
 import functools
 import shutil
@@ -106,6 +107,17 @@ def test_without_a_thread_for_the_timer_a_commit_does_not_wait(create, monkeypat
         assert has_all_commits(tablet.path)
 
 
+def test_many_tablets_take_few_threads(tmp_path, monkeypatch):
+    monkeypatch.setattr(log_sink, "COMMIT_DELAY_S", 3600)
+    with contextlib.ExitStack() as stack:
+        tablets = [stack.enter_context(Tablet.create(tmp_path / str(number), SCHEMA, maintenance="manual"))
+                   for number in range(10)]
+        for tablet in tablets:
+            tablet.insert((1, 1))
+        wait_until(lambda: sum(map(is_waiting, tablets)) <= 8)
+    wait_until(lambda: not threads._timing)
+
+
 @pytest.mark.parametrize("call", [Tablet.flush, Tablet.close, lambda tablet: tablet.log.flush()])
 def test_flushing_and_closing_write_it(create, write, call):
     with create() as tablet:
@@ -188,6 +200,20 @@ def test_a_rebuild_after_a_kill_has_the_rows_of_each_time(create, write, tmp_pat
         assert (result.count, rows_in(result.path)) == (len(rows), rows)
 
 
+@pytest.mark.parametrize("kills", [1, 2])
+def test_a_rebuild_from_the_segments_alone_has_the_last_write(create, write, tmp_path, kills):
+    with create() as tablet:
+        write(tablet)
+        killed = shutil.copytree(tablet.path, tmp_path / "killed")
+    if kills == 2:      # That opening first commits what it finds.
+        with Tablet.open(killed) as tablet:
+            tablet.delete(3)
+            killed = shutil.copytree(killed, tmp_path / "killed again")
+    segments = shutil.copytree(next((killed / "wals").iterdir()), tmp_path / "segments")
+    [result] = kudu_storage.rebuild(segments, tmp_path / "rebuilt")
+    assert rows_in(result.path) == (AFTER if kills == 1 else BEFORE)
+
+
 # -- readers of a tablet that is open ----------------------------------------------------------------------------------
 def test_a_view_and_change_streams_have_the_last_write(create, write):
     with create() as tablet, Tablet.open(tablet.path, read_only=True) as view:
@@ -209,10 +235,11 @@ def test_a_backup_has_the_last_write(create, write, tmp_path):
     assert rows_in(tmp_path / "of the files") == rows_in(tmp_path / "of the tablet") == AFTER
 
 
+@pytest.mark.parametrize("has_backup", [True, False])
 @pytest.mark.parametrize("source", ["flush_archive()", "a segment that was closed first", "the surviving directory"])
-def test_a_restore_from_the_archive_has_the_rows_of_each_time(create, write, tmp_path, source):
+def test_a_restore_from_the_archive_has_the_rows_of_each_time(create, write, tmp_path, source, has_backup):
     with create(archive=tmp_path / "archive") as tablet:
-        archive.backup(tablet.path, tmp_path / "archive", name="t")
+        archive.backup(tablet.path, tmp_path / "archive") if has_backup else tablet.log.flush_archive()
         before = write(tablet)
         if source == "flush_archive()":
             tablet.log.flush_archive()
