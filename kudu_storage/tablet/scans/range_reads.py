@@ -48,7 +48,7 @@ class _Reader:
             if self._key_places is None:
                 return keys.read(view, snapshot, self._reader, self._columns, waits=self._waits)
             blocks = keys.read_ordered(view, snapshot, self._reader, self._columns, self._key_places, waits=self._waits)
-        except (BlockingIOError, KuduStorageError):     # G1
+        except (BlockingIOError, KuduStorageError):     # The TabletScan raises any error that matters (G1).
             return None
         return blocks if self._without_keys is None else list(map(self._without_keys.apply, blocks))
 
