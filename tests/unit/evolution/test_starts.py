@@ -13,7 +13,7 @@ from support.evolving import SharedPlace, one_tablet
 
 from kudu_storage import AsyncTablet, FormerName, schema_of
 from kudu_storage.client import aio
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import InvalidArgument, KuduNotSupported
 
 pydantic = pytest.importorskip("pydantic")
 pytestmark = pytest.mark.simulated_servers
@@ -153,9 +153,14 @@ def test_a_former_name_goes_to_another_field_once_its_column_is_renamed(place, p
         assert place.start(cls).get_object(cls, 1).model_dump() == {"id": 1, "phone": "100", "tel": None}
 
 
-def test_a_new_name_serves_in_projections_conditions_and_increments(place):
+def test_a_new_name_serves_in_projections_conditions_and_increments(place, request):
     place.start(model(n=(int, 0))).insert((1, 1))
     shops = place.start(model(total=(int, pydantic.Field(0, alias="n"))))
+    assert shops.scan(columns="total").to_rows() == [(1,)]
+    if request.node.get_closest_marker("interop"):      # Kudu's servers have no conditional writes.
+        with pytest.raises(KuduNotSupported):
+            shops.update((1, 2), expect={"total": 1})
+        return
     shops.update((1, 2), expect={"total": 1})
     assert shops.increment(1, {"total": 1}) == {"n": 3} and shops.scan(columns="total").to_rows() == [(3,)]
 
