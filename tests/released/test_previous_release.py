@@ -29,7 +29,12 @@ NO_LONGER_APPLY: dict[str, str] = {
         "tests/local/test_cell_rules.py::test_sql_changes_no_row_for_a_value_that_duckdb_would_round",
         "tests/local/test_cell_rules.py::test_sql_refuses_rounded_text_beside_",
         "tests/unit/embedded/test_ordinary_values.py::test_text_that_is_not_exactly_a_time_is_refused"],
-        "a bound between two values of its column works now")}
+        "a bound between two values of its column works now"),
+    **dict.fromkeys([f"tests/unit/wal/test_archive_record.py::{name}" for name in (
+        "test_an_emptied_or_another_archive_gets_nothing_until_a_reset[plain-other]",
+        "test_an_emptied_or_another_archive_gets_nothing_until_a_reset[shared-other]",
+        "test_a_moved_archive_is_recognized_and_its_stale_copy_is_not")],
+        "a log that is given another archive begins there again, as in 0.5.0")}
 # (file, old text, new text), for tests that observe a mechanism which has been replaced. They keep their other claims.
 ADAPTED = [
     # This one finds the extension modules by the sources beside it, which are deleted here. It gets those of the build.
