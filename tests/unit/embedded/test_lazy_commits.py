@@ -206,7 +206,7 @@ def test_a_rebuild_from_the_segments_alone_has_the_last_write(create, write, tmp
         write(tablet)
         killed = shutil.copytree(tablet.path, tmp_path / "killed")
     if kills == 2:      # That opening first commits what it finds.
-        with Tablet.open(killed) as tablet:
+        with Tablet.open(killed, maintenance="manual") as tablet:        # Log GC would remove the first segment.
             tablet.delete(3)
             killed = shutil.copytree(killed, tmp_path / "killed again")
     segments = shutil.copytree(next((killed / "wals").iterdir()), tmp_path / "segments")
