@@ -160,7 +160,7 @@ class LocalReader:
         return merge_ranges(sources, schema, keys)
 
     def _read_range(self, tablet: ReplicatedTablet, keys: WantedRange, waits: bool) -> Blocks | None:
-        """Read the rows of this node's replicas in the caller's thread, or return MISS (L1)."""
+        """Read the replica's rows in the caller's thread, or return None for a miss (L1)."""
         rows, tablet_id = tablet.rows, tablet.tablet_id
         if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):
             return None

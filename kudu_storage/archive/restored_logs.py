@@ -308,7 +308,7 @@ class RestoredLogs:
         else:
             self.warnings += [f"{name} is corrupt, so the surviving directory's segment was used"
                               for name in continuation.replaced]
-            if options.at is None and _was_emptied(continuation):
+            if options.at is None and _was_emptied(continuation, self._record):
                 return self._rebuilding.empty_log(files, ReplayOptions(continuation=continuation))
         allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
         if self._record and tablet_id in self._record.ends and continuation is not None:
@@ -352,11 +352,12 @@ class RestoredLogs:
                    for record in self._source.records)
 
 
-def _was_emptied(continuation: Continuation) -> bool:
-    """Return whether a log is known to have had no entry since `truncate_after(0)`."""
-    branch = continuation.route.branch
+def _was_emptied(continuation: Continuation, record: Record | None) -> bool:
+    """Return whether a log is known to have had no entry since `truncate_after(0)`. Only its backup may have one."""
+    branch, backed_up = continuation.route.branch, record.last_timestamp if record else 0
     outlines = (branch.outline(sequence) for sequence in range(branch.first, branch.last + 1))
-    return continuation.problem is None and any(not cut.kept_index for cut in branch.truncations) \
+    return continuation.problem is None \
+        and any(not cut.kept_index and backed_up <= cut.timestamp for cut in branch.truncations) \
         and all(outline is not None and not outline.last_index for outline in outlines)
 
 

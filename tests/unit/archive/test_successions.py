@@ -211,6 +211,17 @@ def test_a_log_that_was_emptied_comes_back_empty_with_its_consumers(key, is_back
         assert service.numbers() == service.restored() == numbers and not service.problems()
 
 
+def test_a_log_that_was_emptied_has_the_later_entries_that_only_its_backup_has():
+    service = Service("log")
+    with service.open() as log:
+        service.add(log, 1)
+        log.flush_archive()
+        log.truncate_after(0)
+    service.write(2, archive=None)
+    service.back_up()
+    assert service.restored() == [2]
+
+
 def test_a_copy_of_a_service_without_backups_is_no_fork(service):
     service.write(1)
     service.at(shutil.copytree("shop", "staging")).days(90)
