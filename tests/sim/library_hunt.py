@@ -23,7 +23,8 @@ from sim.cluster.known_bugs import BLIND_BUGS, BUGS
 from sim.mutate import BUILT, PYTEST, ROOT, mutated
 
 _SCRIPTED = "tests/sim/cluster/scripted"
-# By the package of the bug. All draw their calls or their faults, and compare the outcome with a model.
+_OF_THE_FIRST_TIER = f"{_SCRIPTED}/test_members_way_out.py"
+# By the package of the bug. All draw or enumerate their calls or their faults, and compare the outcome with a model.
 SIMULATIONS = {
     "kudu_storage": (
         "tests/unit/wal/test_log_machine.py",
@@ -38,11 +39,15 @@ SIMULATIONS = {
         *(f"tests/crash/test_{name}_crash.py" for name in ("log", "archive", "backup", "tablet", "tablet_flush")),
         "tests/crash/test_log_disk_faults.py",
         "tests/unit/wal/test_log_filling.py::test_a_filled_log_has_only_its_own_entries_and_a_truthful_report",
+        "tests/crash/test_way_out.py",
+        "tests/unit/archive/test_successions.py::test_each_time_has_the_rows_of_the_service_after_any_order_of_events",
+        f"{_SCRIPTED}/test_nodes_way_out.py",
         f"{_SCRIPTED}/test_embedding.py",
         f"{_SCRIPTED}/test_sharing.py"),
     "consensus": (
         f"{_SCRIPTED}/test_state_machines.py",
         "tests/sim/test_stack.py::test_the_shipped_replica_keeps_every_relation_on_all_seeds",
+        _OF_THE_FIRST_TIER,
         f"{_SCRIPTED}/test_group_procedures.py"),
 }
 
@@ -52,9 +57,11 @@ def failing_case(tests: str, names: Sequence[str], done_cases: list[str]) -> str
     with tempfile.TemporaryDirectory(prefix="mutated-") as directory:
         mutated([mutation for name in names for mutation in BUGS[name]], Path(directory), copies_all=True)
         path = os.pathsep.join(map(str, (directory, ROOT / "tests", BUILT)))
-        run = subprocess.run([sys.executable, "-P", *PYTEST, "--full", "-n0", "-rpf", "--test-timeout=300", tests,
+        tier = "--all-cases" if tests.startswith(_OF_THE_FIRST_TIER) else "--full"
+        run = subprocess.run([sys.executable, "-P", *PYTEST, tier, "-n0", "-rpf", "--test-timeout=300", tests,
                               *(f"--deselect={case}" for case in done_cases)],
-                             env={**os.environ, "PYTHONPATH": path}, cwd=ROOT, capture_output=True, text=True)
+                             env={"KUDU_STORAGE_EFFORT": "1", **os.environ, "PYTHONPATH": path}, cwd=ROOT,
+                             capture_output=True, text=True)
     done_cases += re.findall(r"^PASSED (.*)$", run.stdout, re.MULTILINE)
     if failed := re.search(r"^FAILED (.*?)(?: - .*)?$", run.stdout, re.MULTILINE):
         return failed[1]
