@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -19,7 +19,7 @@ MARKERS = {
     "real_kernel": "first tier, but on Linux: forks, talks to a child or sends a signal, and uses no timer",
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than about half a second of CPU time",
-    "sampled": "the first tier takes every fifth of its cases, and the full tier takes all",
+    "sampled": "the first tier takes every fifth of its cases, unless it runs with --all-cases",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
     "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",
     "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
@@ -63,15 +63,16 @@ def _runs(item: pytest.Item, *, is_full: bool) -> bool:
     return not (is_full and "simulated" in names)
 
 
-def _sample_cases(items: list[pytest.Item]) -> None:
-    """Leave most cases of each `sampled` test to the full tier."""
-    cases_by_test = defaultdict(list)
+def _sample(items: list[pytest.Item]) -> list[pytest.Item]:
+    """Leave out most cases of each `sampled` test."""
+    counts: Counter[str] = Counter()
+    kept = []
     for item in items:
-        if item.get_closest_marker("sampled") and _runs(item, is_full=False) and _runs(item, is_full=True):
-            cases_by_test[item.nodeid.partition("[")[0]].append(item)
-    for cases in cases_by_test.values():
-        for item in set(cases).difference(cases[::_SAMPLE_STEP]):
-            item.add_marker("slow")
+        test = item.nodeid.partition("[")[0]
+        if not item.get_closest_marker("sampled") or counts[test] % _SAMPLE_STEP == 0:
+            kept.append(item)
+        counts[test] += 1
+    return kept
 
 
 def _skip_for_other_users(item: pytest.Item) -> None:
@@ -85,12 +86,13 @@ def _skip_for_other_users(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not (config.option.full or config.option.all_cases):
-        _sample_cases(items)
-    kept, left_out = [], []
     for item in items:
         _skip_for_other_users(item)
-        (kept if _runs(item, is_full=config.option.full) else left_out).append(item)
+    kept = [item for item in items if _runs(item, is_full=config.option.full)]
+    if not (config.option.full or config.option.all_cases):
+        kept = _sample(kept)
+    chosen = set(kept)
+    left_out = [item for item in items if item not in chosen]
     items[:] = kept
     config.hook.pytest_deselected(items=left_out)
     config.stash[_LEFT_OUT_COUNT] = len(left_out)
@@ -98,8 +100,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
     if count := config.stash.get(_LEFT_OUT_COUNT, 0):
-        how = "without" if config.option.full else "with"
-        terminalreporter.write_line(f"{count} deselected tests run only {how} --full")
+        how = "without --full" if config.option.full else "with --full or --all-cases"
+        terminalreporter.write_line(f"{count} deselected tests run only {how}")
 
 
 def _expected_skips() -> Iterator[str]:

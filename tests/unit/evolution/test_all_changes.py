@@ -146,6 +146,7 @@ def deploy(place, first, running, second):
     return True
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("change", [{}, {"has_default": False}, {"field": "renamed", "alias": "value"}],
                          ids=["retyped", "required", "renamed"])
 @pytest.mark.parametrize("old", EACH)

@@ -28,6 +28,7 @@ def test_a_healthy_start_and_restart_log_no_warning(nodes, caplog):
         nodes.stop(*"abc")
 
 
+@pytest.mark.slow
 def test_each_node_in_turn_refills_an_empty_directory(nodes):
     nodes.found()
     for key, (name, other) in enumerate(["ab", "bc", "ca"], 3):
@@ -80,6 +81,7 @@ def test_the_command_ready_waits_for_a_program_that_has_yet_to_open_the_director
     starting.join()
 
 
+@pytest.mark.slow
 def test_a_group_grows_from_one_to_five_and_shrinks_to_another_one(nodes):
     nodes["a"] = Node.open(nodes.directory / "a", me="a")
     nodes.addresses["a"] = nodes["a"].address
@@ -108,6 +110,7 @@ def test_a_new_node_joins_only_by_the_command_that_it_names(nodes):
     assert nodes.keys_on("b") == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_the_stored_membership_wins_over_outdated_peers(nodes):
     nodes.found()
     nodes["a"].add("d", nodes.start("d", "ad").address)
@@ -135,6 +138,7 @@ def test_an_emptied_first_node_founds_no_second_group(nodes):
     assert nodes.keys_on("a") == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_first_node_that_has_founded_a_second_group_says_so(nodes):
     nodes.found("a")
     for name in "bc":
@@ -218,6 +222,7 @@ def test_a_directory_keeps_its_name_before_it_has_stored_the_members(nodes):
         Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc")).close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("moved", ["b", "abc"])
 def test_nodes_change_their_addresses(nodes, moved):
     nodes.found()
@@ -246,6 +251,7 @@ def test_a_copy_of_a_running_node_stays_out(nodes):
         assert nodes.healthy_status("a").members == peers
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("lost", ["master", "tserver", "kudu-storage.node"])
 def test_a_node_heals_the_loss_of_a_part_of_its_directory(nodes, lost):
     nodes.found()
@@ -266,6 +272,7 @@ def test_a_single_node_rebuilds_its_catalog_after_the_command_that_it_names(node
     assert nodes.keys_on("a") == [0, 1, 2]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_lost_majority_is_recovered_and_the_lost_nodes_refill(nodes, is_running):
     nodes.found()
@@ -301,6 +308,7 @@ def test_a_recovered_node_creates_tables_and_replaces_the_lost_nodes(nodes):
     assert nodes.healthy_status("d").members == nodes.peers("ad") and nodes.keys_on("d") == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_two_of_five_recover_from_the_newer_log(nodes):
     nodes.found("abcde")
     nodes.stop("a")

@@ -330,6 +330,7 @@ def database(kind, path, *, is_empty=False):
     return machine
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_real_first", [True, False], ids=["lost later", "not mounted at first"])
 @pytest.mark.parametrize("payloads", [[], [b"x"]], ids=["unused", "used"])
 @pytest.mark.parametrize(("kind", "names", "key"), [(OnSqlite, "a", None), (OnSqlite, "abc", b"k" * 32),

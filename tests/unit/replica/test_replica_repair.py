@@ -76,6 +76,7 @@ async def is_refilled(group):
     await group.level()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_on_disk", [False, True], ids=["in memory", "on disk"])
 @pytest.mark.parametrize("fault", FAULTS)
 @in_loop
@@ -236,6 +237,7 @@ async def test_the_oldest_and_the_newest_files_stay_aside(tmp_path):
         await until(lambda: list(map(os.path.basename, b.status().set_aside)) == ["1", "4"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["a corrupt entry", "no first segment", "a corrupt snapshot", "corrupt metadata"])
 @pytest.mark.parametrize("count", [9, 16], ids=["in the newest operations", "in older ones"])
 @in_loop

@@ -39,6 +39,7 @@ def segment(directory: Path, sequence: int) -> Path:
     return directory / f"wal-{sequence:09d}"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["plain", "shared", "auto_gc", pytest.param("archive", marks=pytest.mark.slow)])
 def test_the_files_that_a_short_run_opens_do_not_grow(kind, opened, tmp_path):
     def cost(count: int) -> int:

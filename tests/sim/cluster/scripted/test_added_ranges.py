@@ -50,6 +50,7 @@ def fill_two_disks(cluster):
     skip_days(0.01)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("fault", "reason"), [(lose_a_server, "not enough live"), (fill_two_disks, "disk space")])
 def test_a_range_waits_for_servers_and_its_table_stays_available(cluster, client, fault, reason):
     write_keys(create_ranged(client, "t", [(0, 10)]), [1])
@@ -78,6 +79,7 @@ def test_a_table_is_not_created_while_most_disks_are_full(cluster, client):
     write_keys(create_ranged(client, "t", [(0, 10)], replicas=1), [1])
 
 
+@pytest.mark.slow
 def test_an_alteration_that_drops_a_range_does_not_wait_for_the_space_that_it_frees(cluster, client):
     write_keys(create_ranged(client, "t", [(0, 10)]), [1])
     fill_two_disks(cluster)
@@ -126,6 +128,7 @@ def test_a_policy_adds_no_range_while_most_disks_are_full(cluster, client):
     until_ranges(client, span(day, day + 2))
 
 
+@pytest.mark.slow
 def test_a_policy_is_changed_while_its_ranges_cannot_start(cluster, client):
     day = skip_days(0.5)
     write_days(create_timed(client, replicas=3, unit="day", ahead=1), day)

@@ -107,6 +107,7 @@ def test_each_kind_of_reader_leaves_a_leader_that_has_stepped_down(cluster, clie
         assert read() == each(1)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_readers_leave_a_leader_that_is_cut_off_long_before_it_steps_down(cluster, client, is_idle):
     table = create_prices(client)

@@ -149,7 +149,7 @@ def copy_of(master, target):
     return shutil.copytree(master.folder, target, copy_function=lambda old, new: copy_sparse(Path(old), Path(new)))
 
 
-@cases("role, fault", ROLES, [*FAULTS, "overwritten", "stale"], quick=[("leader", "missing"), ("follower", "bit")])
+@cases("role, fault", ROLES, [*FAULTS, "overwritten", "stale"], quick=[("leader", "missing")])
 def test_each_fault_in_each_file_has_a_way_out(cluster, tmp_path, role, fault):
     scene = Scene(cluster)
     events = [(kind, number) for kind in KINDS for number in range(len(files_of(scene.master(role), kind, fault)))]

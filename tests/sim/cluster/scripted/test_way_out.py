@@ -147,7 +147,7 @@ def events(kinds_: Iterable[FileKind]) -> list:
     found = [(kind, fault) for kind in kinds_
              for fault in ((*FAULTS, "overwritten", "stale") if kind in WRITTEN else ("overwritten",))]
     return [pytest.param(kind.name, fault, ("leader", "follower")[number % 2], id=f"{kind.name.strip('.*-/')} {fault}",
-                         marks=() if number % 60 == 1 else pytest.mark.slow)
+                         marks=() if number == 1 else pytest.mark.slow)
             for number, (kind, fault) in enumerate(found)]
 
 
