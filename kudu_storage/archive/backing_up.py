@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -15,7 +15,14 @@ from kudu_storage.archive.sources import logs_of, permissions_for_home, read_res
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import RECORDS, Repository, entries, is_there, read
 from kudu_storage.archive.stored.packs import Packs
-from kudu_storage.archive.stored.records import Record, is_unclaimed, next_id, read_records, read_successions
+from kudu_storage.archive.stored.records import (
+    Record,
+    Succession,
+    is_unclaimed,
+    next_id,
+    read_records,
+    read_successions,
+)
 from kudu_storage.archive.succeeding import settle
 from kudu_storage.common import arguments
 from kudu_storage.common.backup_results import BackupProgress, Progress
@@ -99,12 +106,16 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
                 claim = stack.enter_context(claimed(repository, home, backup_id, newest, is_required=True))
             back_up(roots, copy, None, provider, progress)
             record, server_key = _describe(roots, copy, backup_id, name, started, archived)
-            if earlier and not is_automatic and not _is_related(record, earlier) and name != earlier[-1].path \
-                    and is_unclaimed(earlier, read_successions(home).values()):
+            successions = read_successions(home).values()
+            if _may_have_name(record, earlier, successions):
+                _require_same_data(record, earlier)
+            elif not is_automatic and name != earlier[-1].path and is_unclaimed(earlier, successions):
                 automatic_backups.vacate(repository, home, earlier)
                 newest = []
             else:
-                _require_name(record, earlier, repository)
+                raise InvalidArgument(f"the name {name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
+                                      path=str(repository.root),
+                                      advice="another name, with --name or the argument name")
             _require_newer(record, newest)
             repository.create_home(home, permissions_for_home(roots, home))
             if not earlier:
@@ -218,12 +229,15 @@ def _is_related(record: Record, earlier: Sequence[Record]) -> bool:
         for one in earlier)
 
 
-def _require_name(record: Record, earlier: Sequence[Record], repository: Repository) -> None:
-    """Refuse a directory that has nothing in common with those that have the name, or that was emptied."""
+def _may_have_name(record: Record, earlier: Sequence[Record], successions: Iterable[Succession]) -> bool:
+    """Return False for a directory that has nothing in common with those that have the name."""
+    return not earlier or _is_related(record, earlier) or any(one.path == record.path for one in earlier) \
+        or any(one.directory_id == record.directory_id for one in successions)
+
+
+def _require_same_data(record: Record, earlier: Sequence[Record]) -> None:
+    """Refuse a directory that was emptied."""
     if any(one.directory_id == record.directory_id and one.manifest.source_id not in ("", record.manifest.source_id)
            for one in earlier) and not any(cut.kept_index == 0 for cut in read_truncations(record.path)):
         raise InvalidArgument(f"the directory no longer holds the data that is backed up as {record.name!r}",
                               path=record.path, advice="restore that, or back up the new data with another --name")
-    if earlier and not _is_related(record, earlier) and not any(one.path == record.path for one in earlier):
-        raise InvalidArgument(f"the name {record.name!r} belongs to {earlier[-1].host}:{earlier[-1].path}",
-                              path=str(repository.root), advice="another name, with --name or the argument name")

@@ -5,7 +5,8 @@ X1  The policy counts the backups of the service and of the directories that it 
 X2  The order is: retirements, records, packs, and each timeline's segments from the oldest on. Packs and segments are
     deleted because no record or claim needs them, so the next run finishes what a killed one has begun.
 X3  A timeline keeps its last segment with operations, by which its log and other branches recognize it.
-X4  A timeline is shortened only if its directory has a backup, or it was retired.
+X4  A timeline is shortened only if its directory has a backup, or it was retired. One that another name still
+    counts is not retired.
 X5  It needs no space before it has freed some: a write that fails is repeated after all deletions.
 """
 from __future__ import annotations
@@ -167,7 +168,11 @@ class _Deletion:
         self._postponed: list[Callable[[], None]] = []
 
     def run(self, plan: _Plan) -> ExpiryReport:
-        home, retired = plan.service.home, [branch for source in plan.retired for branch in source.branches]
+        serving = {source.directory_id for other in self._catalog.services
+                   if other.records and other is not plan.service for source in other.current}
+        home = plan.service.home
+        retired = [branch for source in plan.retired if source.directory_id not in serving
+                   for branch in source.branches]
         self._deleted.update(plan.deleted)
         if self._is_dry:
             needed = [record for record in _still_needed(self._repository, home, is_dry=True)[0]

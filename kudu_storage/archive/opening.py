@@ -7,7 +7,8 @@ N3  It takes the name only if it is the service already, or a complete copy or a
 N4  Any other copy or restore gets a name, and a backup that leads to it, before its first segment is archived. It has
     the service's name if it has taken the service's place, or has that name itself. Otherwise it has its own, or
     its path if another directory has or wants that name.
-N5  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
+N5  A successor has each name of its predecessor, and a backup under each that leads to it.
+N6  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
 from __future__ import annotations
 
@@ -31,7 +32,7 @@ from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import SourceDir, identity_of_root, logs_of, read_restored
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import Repository, is_there
-from kudu_storage.archive.succeeding import begin, is_here, replaced_error, take_over
+from kudu_storage.archive.succeeding import begin, is_here, names_of_successor, replaced_error, take_over
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import Closable
 from kudu_storage.errors import (
@@ -96,7 +97,7 @@ def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location
 
 
 def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> bool:
-    """N4, for a directory that was opened at the hybrid time `since`. A failure is only a warning.
+    """N4 and N5, for a directory that was opened at the hybrid time `since`. A failure is only a warning.
 
     Returns whether this opening has seen to a backup that leads to the directory's next segments.
     """
@@ -109,23 +110,32 @@ def introduce(log_directory: str, location: str, since: int, note_progress: Call
     with _only_warning(repository, root), access.opened(location, None), _alone(root, pause), \
             open_catalog(repository, may_be_empty=True) as catalog:
         own = _describe(root)
-        succeeded = [service for service in catalog.services if service.names(own.directory_id)]
-        if starts := [record.started for service in succeeded[:1] or catalog.services for record in service.records
-                      if record.directory_id == own.directory_id]:
+        succeeded = names_of_successor(catalog, root)
+        starts = [record.started for record in catalog.records if record.directory_id == own.directory_id]
+        if starts and all(_has_backup(service, own) for service in succeeded):
             return max(starts) >= since
         relatives = [service for service in catalog.services if service.records and _relatives(service, own)]
         joined = succeeded or [service for service in relatives
                                if root.name in service.directory_names(own.directory_id)]
         if not (joined or relatives or own.restored_from):      # The archive may be used without a repository.
             return False
-        for service in joined:
-            if not service.names(own.directory_id):
-                _succeed(service, own, since)
+        for service in () if succeeded else joined:
+            _succeed(service, own, since)
         # The backups of its original lead to a copy, unless several names have that log.
-        if own.restored_from or not joined or relatives != joined:
-            _back_up(repository, root, joined[0].name if joined else _own_name(catalog, own), note_progress)
-        return True
+        if not own.restored_from and joined and {*relatives} == {*joined}:
+            return True
+        names = [service.name for service in joined if not _has_backup(service, own)] or [_own_name(catalog, own)]
+        is_backed_up = False
+        for name in names:
+            with _only_warning(repository, root, name):
+                _back_up(repository, root, name, note_progress)
+                is_backed_up = True
+        return is_backed_up
     return False
+
+
+def _has_backup(service: Service, own: SourceDir) -> bool:
+    return any(record.directory_id == own.directory_id for record in service.records)
 
 
 def _own_name(catalog: Catalog, own: SourceDir) -> str:
@@ -191,6 +201,9 @@ def _service_at(catalog: Catalog, root: Path) -> Service | None:
     found = [service for service in catalog.services if service.home == home] \
         or [service for service in paths if path in paths[service]] \
         or [service for service in paths if root.name in map(os.path.basename, paths[service])]
+    # A directory that has ended before it archived anything has not reached all names yet (N5).
+    ended = {one.directory_id for service in found for one in service.sources if one not in service.current}
+    found = [service for service in found if not {one.directory_id for one in service.current} <= ended] or found
     if len({frozenset(one.directory_id for one in service.current) for service in found}) > 1:
         raise InvalidArgument(f"the services {', '.join(repr(service.name) for service in found)} have directories "
                               "with this name", path=str(root),
@@ -268,17 +281,18 @@ def _has_archived_elsewhere(repository: Repository, root: Path) -> bool:
 
 
 @contextlib.contextmanager
-def _only_warning(repository: Repository, root: Path) -> Iterator[None]:
+def _only_warning(repository: Repository, root: Path, name: str | None = None) -> Iterator[None]:
+    options = () if name in (None, root.name) else ("--name", name)
     try:
         yield
     except (KuduStorageError, OSError) as error:
         _log.warning("%s: its writes may not be restorable until you run %s: %s", root,
-                     command("archive", "backup", root, repository.public), error)
+                     command("archive", "backup", root, repository.public, *options), error)
 
 
 @contextlib.contextmanager
 def _alone(root: Path, pause: Callable[[], None]) -> Iterator[None]:
-    """N5. The lock is on the parent, because the directory may be missing."""
+    """N6. The lock is on the parent, because the directory may be missing."""
     parent = os.path.dirname(os.path.realpath(root))
     make_parents(parent, Permissions(os.geteuid(), os.getegid(), 0, 0), Disk())
     with contextlib.ExitStack() as stack:

@@ -308,7 +308,7 @@ class RestoredLogs:
         else:
             self.warnings += [f"{name} is corrupt, so the surviving directory's segment was used"
                               for name in continuation.replaced]
-            if options.at is None and _was_emptied(continuation, self._record):
+            if options.at is None and _was_emptied(continuation, options.passed_over or self._record):
                 return self._rebuilding.empty_log(files, ReplayOptions(continuation=continuation))
         allows_short = options.allow_short_log or self._was_quiet(tablet_id, continuation)
         if self._record and tablet_id in self._record.ends and continuation is not None:

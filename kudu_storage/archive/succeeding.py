@@ -58,6 +58,27 @@ def take_over(service: Service, root: Path, since: int) -> None:
             service.repository.write(service.repository.notice_for(directory_id), os.fsencode(place))
 
 
+def names_of_successor(catalog: Catalog, root: Path) -> list[Service]:
+    """Return the names to which a directory has succeeded, and record that in its predecessor's other names too.
+
+    Otherwise a restore of such a name would end with the predecessor's last write. Raises OSError.
+    """
+    own = identity_of_root(root)
+    found = [service for service in catalog.services if service.names(own)]
+    for service in found[:]:
+        succession = [one for one in service.recorded.values() if one.directory_id == own][-1]
+        previous = service.source(succession.previous)
+        line = {source.directory_id for source, _ in service.line_of(previous)} if previous else set()
+        for other in catalog.services:
+            followed = [source for source in other.current if source.directory_id in line & succession.ended.keys()]
+            if followed and other.records and other not in found:
+                ended = [source for source in other.sources if source.directory_id in succession.ended]
+                begin(other, root, other.succession(own, ended, followed[-1].directory_id, succession.since)
+                      ._replace(is_final=succession.is_final))
+                found.append(other)
+    return found
+
+
 def settle(service: Service, directory_id: str) -> Iterator[InvalidArgument]:
     """Record what a directory's backup has shown, and yield the error if it is not the service. Raises OSError."""
     own, others = service.source(directory_id), [one for one in service.current if one.directory_id != directory_id]

@@ -154,15 +154,66 @@ def test_a_successor_stays_in_its_name_when_it_is_backed_up_under_another(servic
     assert service.restored() == service.restored(name="once") == [1, 2, 3] and not service.problems()
 
 
-@pytest.mark.parametrize("other", ["b/db", "a/db"])
-def test_a_drill_gives_its_name_to_the_first_backup_that_asks_for_it(service, other):
+@pytest.mark.parametrize("is_opened_first", [True, False])
+@pytest.mark.parametrize("path", ["shop", "new/data"])
+def test_a_successor_has_each_name_of_its_predecessor(service, path, is_opened_first):
+    service.days(1)
+    service.back_up(name="before-migration")
+    service.lose()
+    service.restored(path, name="before-migration", take_over=path != "shop")
+    if not is_opened_first:
+        service.at(path).back_up(name="before-migration")
+    service.at(path).write(2)
+    service.at(path).lose()
+    archive.expire("safe", keep=1)
+    assert service.restored() == service.restored(name="before-migration") == [1, 2] and not service.problems()
+
+
+@pytest.mark.parametrize("idle_count", [0, 2])
+def test_each_start_without_a_disk_finds_a_service_that_has_two_names(service, idle_count):
+    service.write(1)
+    for name in "weekly", "daily":
+        service.back_up(name=name)
+    for numbers in (2,), *[()] * idle_count, (3,):
+        service.lose()
+        service.write(*numbers, restore_if_missing=True)
+    service.lose()
+    assert service.restored(name="weekly") == service.restored(name="daily") == [1, 2, 3] and not service.problems()
+
+
+def test_expiry_keeps_what_another_name_still_counts(service):
+    service.days(1)
+    service.back_up(name="second")
+    shutil.copytree("shop", "moved")
+    service.lose()
+    os.rename("moved", "shop")
+    service.write(2)
+    service.lose()
+    service.restored("shop")
+    service.back_up(name="second")
+    archive.expire("safe", keep=1)
+    service.lose()
+    assert service.restored() == service.restored(name="second") == [1, 2]
+
+
+def test_a_drill_gives_its_name_to_the_first_backup_that_asks_for_it(service):
     service.days(1)
     service.restored("a/db")
     service.at("a/db").write(2)
-    service.at("a/db").lose()
-    service.at(other).write(7)
-    assert not service.at(other).back_up().warnings and not service.problems()
+    service.at("b/db").write(7)
+    assert not service.at("b/db").back_up().warnings and not service.problems()
     assert (service.restored(name="db"), service.restored(name=os.path.realpath("a/db"))) == ([7], [1, 2])
+
+
+def test_a_restore_that_starts_without_its_disk_keeps_its_name(service):
+    service.days(1)
+    service.restored("a/db")
+    service.at("a/db").write(2)
+    os.rename("a/db", "unmounted")
+    service.at("a/db").write(7)
+    assert "has forked" in service.at("a/db").back_up().warnings[0]
+    with pytest.raises(InvalidArgument, match="has forked"):
+        service.restored(name="db")
 
 
 def test_a_drill_whose_name_is_taken_is_known_by_its_path(service):
@@ -217,9 +268,15 @@ def test_a_log_that_was_emptied_has_the_later_entries_that_only_its_backup_has()
         service.add(log, 1)
         log.flush_archive()
         log.truncate_after(0)
+    service.back_up()
+    intact = service.files("packs/*")
     service.write(2, archive=None)
     service.back_up()
     assert service.restored() == [2]
+    for pack in set(service.files("packs/*")).difference(intact):
+        pack.unlink()
+    with pytest.raises(CorruptionError):
+        service.restored()
 
 
 def test_a_copy_of_a_service_without_backups_is_no_fork(service):
@@ -312,11 +369,12 @@ def test_the_nightly_commands_fail_until_the_service_archives_again(service, eve
 class Life:
     """A service, and what it had at each noted time. Each event leaves it closed."""
 
-    def __init__(self, service):
+    def __init__(self, service, *other_names):
         self.service, self.numbers, self.times, self.counter = service, [], [], itertools.count(1)
-        self.may_have_expired = 0
+        self.names, self.may_have_expired = ("shop", *other_names), 0
         self.write()
-        self.back_up()
+        for name in self.names:
+            assert not service.back_up(name=name).warnings
 
     def write(self, before=lambda: None):
         with self.service.open() as store:
@@ -358,13 +416,20 @@ class Life:
         assert not any(report.problems for report in archive.expire("safe", keep=1))
         self.may_have_expired = len(self.times)
 
+    def roll_back(self):
+        self.service.lose()
+        self.service.restored("shop", name=self.names[-1])
+        self.write()
+
     def check(self):
-        assert self.service.restored() == self.numbers and not self.service.problems()
-        for place, (time, numbers) in enumerate(self.times):
-            try:
-                assert self.service.restored(at=time) == numbers, place
-            except CorruptionError as refusal:
-                assert place < self.may_have_expired and refusal.advice, place
+        assert not self.service.problems()
+        for name in self.names:
+            assert self.service.restored(name=name) == self.numbers, name
+            for place, (time, numbers) in enumerate(self.times):
+                try:
+                    assert self.service.restored(name=name, at=time) == numbers, (name, place)
+                except CorruptionError as refusal:
+                    assert place < self.may_have_expired and refusal.advice, (name, place)
 
 
 EVENTS = ("write", "back_up", "restore", "swap", "clone", "truncate", "expire")
@@ -374,6 +439,14 @@ LENGTH = 3
 @pytest.mark.parametrize("events", list(itertools.product(EVENTS, repeat=LENGTH)), ids="-".join)
 def test_each_time_has_the_rows_of_the_service_after_any_order_of_events(service, events):
     life = Life(service)
+    for event in events:
+        getattr(life, event)()
+    life.check()
+
+
+@pytest.mark.parametrize("events", list(itertools.product((*EVENTS, "roll_back"), repeat=LENGTH - 1)), ids="-".join)
+def test_a_name_that_is_backed_up_only_once_has_them_too(service, events):
+    life = Life(service, "once")
     for event in events:
         getattr(life, event)()
     life.check()
