@@ -269,8 +269,7 @@ class _Reader:
         replica.tablet = None       # let its memory go first
         try:
             replay = replay_files(files, progress=progress, blocks=self._blocks, include_pending=include_pending,
-                                  exclude_pending=not include_pending, history_seconds=self._history_seconds,
-                                  with_checksum=False)
+                                  history_seconds=self._history_seconds, with_checksum=False)
         except UNREADABLE as error:
             replica.trouble = str(store_problem(error))
             return None

@@ -112,7 +112,8 @@ class ReadReplica:
         report.ops_by_type = {enum_name("kudu.consensus.OperationType", t): n for t, n in tally.ops_by_type.items()}
         report.pending = [str(OpId(term, index)) for term, index, _, committed, _, _ in replayer.window.places()
                           if not committed]
-        report.pending_applied = include_pending and bool(report.pending)
+        # After a problem, the rows are those of the last operation that had a COMMIT (L2).
+        report.pending_applied = include_pending and bool(report.pending) and replayer.problem is None
         report.unfinished_transactions = {txn_id: "COMMIT_IN_PROGRESS" if began else "OPEN"
                                           for txn_id, began in self.driver.transactions.unfinished().items()}
         report.has_older_superblock = replayer.named.later_rowset_id >= 0

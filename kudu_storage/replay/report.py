@@ -111,8 +111,8 @@ class ReplayReport:
         pending = f"{len(self.pending)} pending operation{'' if len(self.pending) == 1 else 's'}"
         if self.pending_applied:
             return f"the rows include {pending}"
-        return (f"the rows omit {pending}, which may have been acknowledged; `kudu-storage replay --include-pending` "
-                "applies pending operations") if self.pending else None
+        advice = "" if self.problems else "; `kudu-storage replay --include-pending` applies pending operations"
+        return f"the rows omit {pending}, which may have been acknowledged{advice}" if self.pending else None
 
     def transactions_note(self) -> str | None:
         """Name the unfinished transactions, if there are any."""

@@ -599,11 +599,15 @@ class SoleLeader:
                     self._lead()
                 operation = self._append_own(partial(alter_schema, rows.tablet_id, alteration.change), alteration)
             try:
-                return self.wait(operation)
+                self.wait(operation)
             finally:
                 if not operation.settled and rows.failure is None:
                     # No thread may apply it later, beside flushes and writers that know nothing of it.
                     rows.fail("waiting for a schema change was interrupted")
+        # A rebuild that keeps the replica's identity needs this COMMIT. If it is lost, the sink appends it again.
+        with contextlib.suppress(NoSpace, LogPoisoned):
+            self._sink.flush()
+        return operation
 
     def _apply_alteration(self, alteration: Alteration, op_id: OpId) -> bytes:
         rows, change, former = self.rows, alteration.change, self.rows.columns

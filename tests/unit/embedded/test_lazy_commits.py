@@ -7,6 +7,7 @@ import functools
 import shutil
 
 import pytest
+from click.testing import CliRunner
 from support.files.crash_disk import CrashedDirectory, each_state, fates
 from support.waiting import wait_until
 
@@ -16,6 +17,7 @@ from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.background import threads
 from kudu_storage.bootstrap import replay
 from kudu_storage.changes import Upserted
+from kudu_storage.cli.main import root
 from kudu_storage.embedded.backends import log_sink
 from kudu_storage.errors import NoSpace, RowErrors
 
@@ -198,6 +200,40 @@ def test_a_rebuild_after_a_kill_has_the_rows_of_each_time(create, write, tmp_pat
         [result] = kudu_storage.rebuild(tmp_path / "killed", tmp_path / f"at-{at}", at=at, new_identity=new_identity,
                                         allow_short_log=at == after)
         assert (result.count, rows_in(result.path)) == (len(rows), rows)
+
+
+def test_a_rebuild_after_a_kill_has_the_last_alteration(create, write, tmp_path):
+    with create() as tablet:
+        write(tablet)
+        alterer = tablet.new_table_alterer()
+        alterer.add_column("added", "int8", default=7)
+        alterer.alter()
+        shutil.copytree(tablet.path, tmp_path / "killed")
+    [result] = kudu_storage.rebuild(tmp_path / "killed", tmp_path / "rebuilt")
+    assert rows_in(result.path) == [(*row, 7) for row in AFTER]
+
+
+def test_a_comparison_after_a_kill_has_the_last_write(create, write, tmp_path):
+    with create() as tablet:
+        write(tablet)
+        killed = shutil.copytree(tablet.path, tmp_path / "killed")
+    done = CliRunner().invoke(root, ["local_replica", "compare", str(killed), str(tmp_path / "t")])
+    assert done.exit_code == 0 and f"the same {len(AFTER)} rows" in done.output
+
+
+@pytest.mark.parametrize("options", [[], ["--include-pending"]])
+def test_a_replay_says_that_it_omits_a_write_whose_commit_is_in_a_lost_segment(create, tmp_path, options):
+    with create() as tablet:
+        tablet.insert((1, 1))
+        tablet.flush()
+        tablet.insert((2, 2))
+        tablet.log.writer.roll(tablet.log.writer.segment_progress[0] + 1)       # as archive_timeout does
+        assert is_waiting(tablet)
+        tablet.insert((3, 3))
+    max(tmp_path.glob("t/wals/*/wal-*")).unlink()
+    done = CliRunner().invoke(root, ["replay", str(tmp_path / "t"), *options])
+    assert done.exit_code == 1 and "  1 rows" in done.output
+    assert "the rows omit 1 pending operation, which may have been acknowledged\n" in done.output
 
 
 @pytest.mark.parametrize("kills", [1, 2])
