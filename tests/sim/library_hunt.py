@@ -41,6 +41,7 @@ SIMULATIONS = {
         "tests/unit/wal/test_log_filling.py::test_a_filled_log_has_only_its_own_entries_and_a_truthful_report",
         "tests/crash/test_way_out.py",
         "tests/unit/archive/test_successions.py::test_each_time_has_the_rows_of_the_service_after_any_order_of_events",
+        "tests/unit/archive/test_successions.py::test_a_name_that_is_backed_up_only_once_has_them_too",
         f"{_SCRIPTED}/test_nodes_way_out.py",
         f"{_SCRIPTED}/test_embedding.py",
         f"{_SCRIPTED}/test_sharing.py"),
