@@ -41,7 +41,10 @@ ADAPTED = [
     ("tests/unit/native/test_pickling.py", "from tidy.native_modules import EXTENSIONS",
      "import kudu_storage, pathlib; root = pathlib.Path(kudu_storage.__file__).parents[1]; "
      "EXTENSIONS = ['.'.join(path.relative_to(root).parts).partition('.cpython')[0] "
-     "for path in root.glob('kudu_storage/**/*.so')]")]
+     "for path in root.glob('kudu_storage/**/*.so')]"),
+    # This one compares all methods with a page of that release, which cannot list a later one.
+    ("tests/unit/docs/test_table_differences.py", 'if not name.startswith("_")}',
+     'if not name.startswith("_")} - {"get_range"}')]
 HARMLESS_SKIPS = {"permissions do not bind root", "a read-only mount needs root", "only root can become another user",
                   "only root can give files to another user", "needs Python 3.12"}
 
