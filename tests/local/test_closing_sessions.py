@@ -11,6 +11,7 @@ from support.waiting import WAIT_S
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet, schema_of
+from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.errors import KuduStorageError, WaitTimeout
 
 pytestmark = pytest.mark.simulated_servers
@@ -181,3 +182,32 @@ def test_a_write_that_has_timed_out_replaces_no_later_one_at_closing(opened, mod
         session.set_timeout_ms(WAIT_S * 1000)
         session.close()
         assert table.get(1)["a"] == "new"
+
+
+@pytest.mark.parametrize("opened", ["guest"], indirect=True)
+def test_closing_waits_until_it_knows_that_a_batch_is_withdrawn(opened, monkeypatch):
+    """The owner's response to the withdrawal arrives only once the guest waits for it."""
+    finish, wait, held, awaited = GuestCall.finish, GuestCall.wait, {}, set()
+
+    def finish_late(call, *outcome):
+        if call.is_withdrawn and call not in awaited:
+            held[call] = outcome
+        else:
+            finish(call, *outcome)
+
+    def wait_for_it(call, timeout=None):
+        if call.is_withdrawn:
+            awaited.add(call)
+            if call in held:
+                finish(call, *held.pop(call))
+        wait(call, timeout)
+
+    monkeypatch.setattr(GuestCall, "finish", finish_late)
+    monkeypatch.setattr(GuestCall, "wait", wait_for_it)
+    with opened() as table:
+        session = table.new_session()
+        session.apply(table.new_upsert((1, "old", None)))
+        fail(table, session)
+        table.upsert((1, "new", None))
+        session.close()
+        assert rows_of(table) == [(1, "new", None)]

@@ -43,6 +43,7 @@ from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
     LogBackpressure,
+    LogPoisoned,
     MemoryBackpressure,
     NoSpace,
     RequestWithdrawn,
@@ -317,6 +318,9 @@ class Session(NewOperations[WriteOperation]):
         """Drop the operations that closing must not write (N6). For internal use."""
         if (earlier := self._earlier) is None or not self.has_pending_operations() or (reads := self._reads()) is None:
             return
+        for sent in tuple(self._sent):      # A batch in flight may still turn out to be lost, or withdrawn (N5).
+            with contextlib.suppress(NoSpace, LogPoisoned):      # The flush reports them.
+                sent.operation.token.wait(self._timeout)
         with uninterrupted, self._lock:
             self._seal()
             if not all(sent.is_lost for sent in self._sent):        # Its own writes would pass for newer ones.
