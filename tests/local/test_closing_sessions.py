@@ -12,7 +12,7 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet, schema_of
 from kudu_storage.embedded.shared.call import GuestCall
-from kudu_storage.errors import KuduStorageError, WaitTimeout
+from kudu_storage.errors import KuduStorageError, RowsNotWritten, WaitTimeout
 
 pytestmark = pytest.mark.simulated_servers
 COLUMNS = {"id": "int64 key", "a": "string", "b": "string"}
@@ -211,3 +211,16 @@ def test_closing_waits_until_it_knows_that_a_batch_is_withdrawn(opened, monkeypa
         table.upsert((1, "new", None))
         session.close()
         assert rows_of(table) == [(1, "new", None)]
+
+
+@on_tablets
+def test_closing_the_tablet_writes_nothing_of_a_failed_session_if_it_cannot_find_the_newer_rows(opened, monkeypatch):
+    def time_out(*_):
+        raise WaitTimeout("the rows were not read in time")
+
+    with pytest.raises(RowsNotWritten, match=r"7 .* not read in time"), opened() as table:
+        _session = overtaken_session(table, fail)
+        written = rows_of(table)
+        monkeypatch.setattr("kudu_storage.tablet.writes.session.without_newer_rows", time_out)
+    with opened() as table:
+        assert rows_of(table) == written

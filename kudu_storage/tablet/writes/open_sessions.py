@@ -5,7 +5,8 @@ E2  A manual session never sends by itself. It is not flushed if an exception le
 """
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
@@ -90,19 +91,26 @@ class ClosingSessions:
         self._error: KuduStorageError | None = None
 
     def flush(self) -> None:
-        """Flush each session, with its own timeout."""
-        flushed = [session for session in self._sessions if self._left_by is None or session.flush_mode != "manual"]
-        for session in flushed:     # first, because the rows of one would be newer ones to the next
-            with suppress(KuduStorageError):        # Its flush raises that too.
-                session.keep_newer_rows()
-        for session in flushed:
-            try:
+        """Flush each session, with its own timeout, unless it cannot tell which rows are newer than its own."""
+        checked = []
+        for session in self._sessions:      # first, because the rows of one would be newer ones to the next
+            if self._left_by is None or session.flush_mode != "manual":
+                with self._noting_errors():
+                    session.keep_newer_rows()
+                    checked.append(session)
+        for session in checked:
+            with self._noting_errors():
                 if session.has_news:
                     session.flush()
-            except RowErrors as error:
-                self._refused.append(error)
-            except KuduStorageError as error:
-                self._error = self._error or error
+
+    @contextmanager
+    def _noting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except RowErrors as error:
+            self._refused.append(error)
+        except KuduStorageError as error:
+            self._error = self._error or error
 
     def end(self, *, may_raise: bool) -> None:
         """Close the sessions. Raises RowsNotWritten or else RowErrors, or logs their number if it may not raise."""
