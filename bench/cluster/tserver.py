@@ -25,6 +25,7 @@ import argparse
 import contextlib
 import os
 import re
+import socket
 import statistics
 import subprocess
 import sys
@@ -268,14 +269,21 @@ def under_load(table: kudu.Table) -> Iterator[None]:
         writing.result()
 
 
+def is_listening(server: oracle.Server) -> bool:
+    """Ask without the client, which backs off for up to two seconds after its connections were refused."""
+    with socket.socket() as probe:
+        return probe.connect_ex(parse_addresses(server.address)[0]) == 0
+
+
 @contextlib.contextmanager
 def catching_up(side: Side) -> Iterator[Round]:
-    def wait_for_index(server: oracle.Server, tablet: str, index: int) -> float:
+    def wait_for_index(server: oracle.Server, tablet: str, index: int) -> tuple[float, int]:
+        """Return when the server was first seen with at least this index, and the index that it had then."""
         deadline = time.monotonic() + 4 * CALL_SECONDS
         while time.monotonic() < deadline:
-            with contextlib.suppress(KuduStorageError):     # The server or its replica is still starting.
-                if side.last_index(server, tablet) >= index:
-                    return time.monotonic()
+            with contextlib.suppress(KuduStorageError):     # The replica is still starting.
+                if (found := side.last_index(server, tablet)) >= index:
+                    return time.monotonic(), found
             time.sleep(POLL_SECONDS)
         raise AssertionError(f"the follower has not received operation {index}")
 
@@ -289,11 +297,16 @@ def catching_up(side: Side) -> Iterator[Round]:
             missed_index = side.last_index(leader, tablet)
             with under_load(table):
                 follower.start(f"--tserver_master_addrs={side.cluster.master_address}", wait_ready=False)
-                began, cpu = wait_for_index(follower, tablet, had_index + 1), process_cpu_seconds(leader.pid)
-                seconds = wait_for_index(follower, tablet, missed_index) - began
+                oracle.wait_for("the follower to listen", lambda: is_listening(follower))
+                began, first_index = wait_for_index(follower, tablet, had_index + 1)
+                cpu = process_cpu_seconds(leader.pid)
+                seconds = wait_for_index(follower, tablet, missed_index)[0] - began
                 cpu = process_cpu_seconds(leader.pid) - cpu
             side.cluster.checksums()
-            return {"million rows a second": rows / seconds / 1e6, "the leader's CPU, s": cpu}
+            timed_share = (missed_index - first_index) / (missed_index - had_index)
+            assert timed_share > 0.5, "the follower had received most operations before it was first seen"
+            return {"million rows a second": rows * timed_share / seconds / 1e6,
+                    "the leader's CPU, s": cpu / timed_share}
     yield measure
 
 
