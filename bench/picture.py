@@ -35,7 +35,7 @@ class Ratio(NamedTuple):
 GROUPS = {
     "Log": [
         Bar("Appends in batches, no fsync", "LMDB", ("Appends and reads", "Beside LMDB")),
-        Bar("Appends in batches, no fsync", "a C program", ("Appends and reads", "| 16 entries of 1 KiB in a list |")),
+        Bar("Appends in batches, no fsync", "one C thread", ("Appends and reads", "| 16 entries of 1 KiB in a list |")),
         Bar("Synced appends of four processes", "SQLite", ("Several processes", "| four processes |"))],
     "Tablet": [
         Bar("Bulk inserts, no fsync, in CPU time", "SQLite", ("Against sqlite3", "| insert, from Arrow")),
