@@ -187,7 +187,7 @@ class CalledWithin(KuduStorageError, RuntimeError):
 
 
 class OutcomeUnknown(KuduStorageError):
-    """A write to a shared log or tablet may or may not have taken effect, because its owner ended meanwhile."""
+    """A write to a shared log or tablet may or may not have taken effect: its owner ended, or did not respond."""
 
     kind = "outcome_unknown"
     fault = "peer"

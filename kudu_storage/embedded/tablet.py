@@ -335,6 +335,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
         Raises:
             RowsNotWritten: Some buffered operations are not in the log; it has their number. The tablet is closed.
+            OutcomeUnknown: The owner of a shared tablet has not confirmed some operations. The tablet is closed.
             RowErrors: Some operations were rejected. The tablet is closed.
             CalledWithin: The call came from a finalizer or signal handler inside the tablet. Nothing was closed.
         """

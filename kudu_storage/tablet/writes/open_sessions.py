@@ -1,16 +1,17 @@
 """Tracks open sessions, and handles their operations when their tablet is closed or the interpreter exits.
 
-E1  An accepted operation is written, or counted in an exception or a log message (tablet/writes/session.N3).
+E1  An accepted operation is confirmed, or counted in an exception or a log message (tablet/writes/session.N3).
 E2  A manual session never sends by itself. It is not flushed if an exception leaves its block or the interpreter exits.
 """
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, Protocol
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NoReturn, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.errors import KuduStorageError, RowErrors, RowsNotWritten
+from kudu_storage.errors import KuduStorageError, LogPoisoned, OutcomeUnknown, RowErrors, RowsNotWritten
 from kudu_storage.process.process_end import at_process_end
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
@@ -21,6 +22,30 @@ if TYPE_CHECKING:
 
 _log = get_logger(__name__)
 _PROGRAM_ENDED: Final = "the program ended before flush() or close()"
+
+
+@dataclass(slots=True)
+class Unfinished:
+    """The operations of closed sessions that did not succeed, and that no call has reported."""
+
+    unwritten_count: int = 0
+    in_doubt_count: int = 0         # They were sent, and may or may not be in the log.
+    rejected: list[RowErrors] = field(default_factory=list)
+
+    def add(self, other: Unfinished) -> None:
+        self.unwritten_count += other.unwritten_count
+        self.in_doubt_count += other.in_doubt_count
+        self.rejected += other.rejected
+
+    def log(self, why: str) -> None:
+        """Log them, where no exception can be raised."""
+        if self.unwritten_count:
+            _log.warning("%d row operations of a session were not written: %s", self.unwritten_count, why)
+        if self.in_doubt_count:
+            _log.warning("%d row operations of a session may or may not have been written: %s", self.in_doubt_count,
+                         why)
+        for error in self.rejected:
+            log_rejected(error, why)
 
 
 class OpenSession(Protocol):
@@ -39,9 +64,11 @@ class OpenSession(Protocol):
 
     def pending_batches(self) -> list[RowBatch]: ...
 
+    def forget_reported(self) -> None: ...
+
     def keep_newer_rows(self) -> None: ...
 
-    def end(self) -> int: ...
+    def give_up(self) -> Unfinished: ...
 
     def leave(self, *, flush: bool, why: str) -> int: ...
 
@@ -63,19 +90,13 @@ def open_sessions(rows: WrittenRows | None = None) -> list[OpenSession]:
     return [session for session in _open if rows is None or session.leader.rows is rows]
 
 
-def log_unwritten(count: int, why: str) -> None:
-    """Log unwritten operations, where no exception can be raised."""
-    if count:
-        _log.warning("%d row operations of a session were not written: %s", count, why)
-
-
 def log_rejected(error: RowErrors, why: str) -> None:
     """Log rejected rows, where no exception can be raised."""
     _log.warning("%s (%s)", error, why)
 
 
 def log_dropped(count: int) -> None:
-    log_unwritten(count, "the session was garbage collected without flush() or close()")
+    Unfinished(count).log("the session was garbage collected without flush() or close()")
 
 
 class ClosingSessions:
@@ -87,13 +108,14 @@ class ClosingSessions:
     def __init__(self, rows: WrittenRows, left_by: str | None) -> None:
         self._sessions = open_sessions(rows)
         self._left_by = left_by
-        self._refused: list[RowErrors] = []
+        self._unfinished = Unfinished()
         self._error: KuduStorageError | None = None
 
     def flush(self) -> None:
         """Flush each session, with its own timeout, unless it cannot tell which rows are newer than its own."""
         checked = []
         for session in self._sessions:      # first, because the rows of one would be newer ones to the next
+            session.forget_reported()
             if self._left_by is None or session.flush_mode != "manual":
                 with self._noting_errors():
                     session.keep_newer_rows()
@@ -108,24 +130,38 @@ class ClosingSessions:
         try:
             yield
         except RowErrors as error:
-            self._refused.append(error)
+            self._unfinished.rejected.append(error)
         except KuduStorageError as error:
             self._error = self._error or error
 
     def end(self, *, may_raise: bool) -> None:
-        """Close the sessions. Raises RowsNotWritten or else RowErrors, or logs their number if it may not raise."""
-        count = sum(session.end() for session in self._sessions)
+        """Close the sessions. Raises the gravest of their failures, or logs all of them if it may not raise."""
+        unfinished = self._unfinished
+        for session in self._sessions:
+            unfinished.add(session.give_up())
         why = str(self._error) if self._error is not None else \
             "the tablet was closed" if self._left_by is None else f"the tablet's with block was left by {self._left_by}"
         if not may_raise or self._left_by is not None:
-            log_unwritten(count, why)
-            for error in self._refused:
+            unfinished.log(why)
+        elif unfinished.unwritten_count or unfinished.in_doubt_count:
+            for error in unfinished.rejected:
                 log_rejected(error, why)
-        elif count:
-            raise RowsNotWritten(count, why) from self._error
-        elif self._refused:
-            raise RowErrors([row for error in self._refused for row in error.errors],
-                            sum(error.count for error in self._refused))
+            self._raise_for_unconfirmed(why)
+        elif unfinished.rejected:
+            raise RowErrors([row for error in unfinished.rejected for row in error.errors],
+                            sum(error.count for error in unfinished.rejected))
+
+    def _raise_for_unconfirmed(self, why: str) -> NoReturn:
+        in_doubt = f"{self._unfinished.in_doubt_count} row operations that were sent may or may not have been written"
+        if self._unfinished.unwritten_count:
+            error = RowsNotWritten(self._unfinished.unwritten_count, why)
+            if self._unfinished.in_doubt_count:
+                error.intact = in_doubt
+            raise error from self._error
+        if isinstance(self._error, LogPoisoned):
+            raise self._error
+        raise OutcomeUnknown(f"the tablet is closed, and {in_doubt}",
+                             advice="open it again, and check whether they took effect") from self._error
 
 
 def _sessions_of_this_process() -> list[OpenSession]:

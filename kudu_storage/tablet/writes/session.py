@@ -9,7 +9,8 @@ N2  Every operation that apply() accepts completes exactly once: it is applied, 
     An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
     flush(). Only discard() drops operations silently.
 N3  Closing the tablet flushes its sessions, and so does interpreter exit. Operations that are not written then, or were
-    in a session that was dropped or left by an exception, are counted in an exception or a log message.
+    in a session that was dropped or left by an exception, are counted in an exception or a log message. So are those
+    whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
@@ -59,9 +60,9 @@ from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
 from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
 from kudu_storage.tablet.writes.open_sessions import (
+    Unfinished,
     log_dropped,
     log_rejected,
-    log_unwritten,
     note_closed,
     note_open,
     open_sessions,
@@ -93,11 +94,18 @@ class _Sent:
     batch: RowBatch
     kinds: list[int]
     is_discarded: bool = False      # It is dropped if it turns out to be withdrawn.
+    is_reported: bool = False       # A call has raised its error.
 
     @property
     def is_lost(self) -> bool:
         """Whether the batch was lost for lack of space or withdrawn, and is not in the log."""
         return self.operation.is_lost
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the batch may or may not be in the log."""
+        operation = self.operation
+        return not (operation.acknowledged and (self.is_lost or isinstance(operation.error, SchemaMismatch | None)))
 
 
 class Session(NewOperations[WriteOperation]):
@@ -216,7 +224,7 @@ class Session(NewOperations[WriteOperation]):
             TabletClosed: The tablet is closed.
         """
         timeout = self._timeout if timeout is None else seconds(timeout)
-        with uninterrupted:
+        with uninterrupted, self._noting_report():
             with self._lock:
                 self._require_open()
                 self._raise_failure()
@@ -230,13 +238,13 @@ class Session(NewOperations[WriteOperation]):
         Raises as `flush()`. Where that would wait for memory, this raises MemoryBackpressure at once: sleep, then call
         it again.
         """
-        with uninterrupted, self._lock:
+        with uninterrupted, self._noting_report(), self._lock:
             self._require_open()
             self._raise_failure()
             self._seal()
         while True:
             # A withdrawn batch is unsent again (N5).
-            with contextlib.suppress(RequestWithdrawn), self._noting_failure():
+            with contextlib.suppress(RequestWithdrawn), self._noting_report(), self._noting_failure():
                 await self._write_sealed_async()
                 break
         with uninterrupted:
@@ -314,6 +322,14 @@ class Session(NewOperations[WriteOperation]):
             self._seal()
             return [sent.batch for sent in self._sent] + [batch for batch, _ in self._sealed]
 
+    def forget_reported(self) -> None:
+        """Drop the batches in doubt whose error a call has raised, before the last flush (N3). For internal use."""
+        with uninterrupted, self._lock:
+            for sent in [sent for sent in self._sent if sent.is_reported and not sent.is_lost]:
+                self._sent.remove(sent)
+                self._held_bytes -= sent.batch.size_bytes
+                self._note_use()
+
     def keep_newer_rows(self) -> None:
         """Drop the operations that closing must not write (N6). For internal use."""
         if (earlier := self._earlier) is None or not self.has_pending_operations() or (reads := self._reads()) is None:
@@ -341,6 +357,7 @@ class Session(NewOperations[WriteOperation]):
             flush: Whether to try to write them first.
             why: The reason why they cannot be retried.
         """
+        self.forget_reported()
         if flush and not self._closed and self.has_news:
             try:
                 self.keep_newer_rows()
@@ -349,10 +366,25 @@ class Session(NewOperations[WriteOperation]):
                 log_rejected(error, why)
             except KuduStorageError as error:
                 why = f"{why}: {error}"
+        unfinished = self.give_up()
+        unfinished.log(why)
+        return unfinished.unwritten_count
+
+    def give_up(self) -> Unfinished:
+        """Close permanently without waiting, and return what the caller has to report (N3). For internal use."""
+        unfinished = Unfinished()
         with uninterrupted:
-            count = self.end()
-        log_unwritten(count, why)
-        return count
+            while (sent := self._oldest()) is not None and sent.operation.settled \
+                    and not (sent.is_lost or sent.is_in_doubt):
+                self._complete(sent)
+            try:
+                self._raise_row_errors()
+            except RowErrors as error:
+                unfinished.rejected.append(error)
+            unfinished.in_doubt_count = sum(sent.batch.count for sent in tuple(self._sent)
+                                            if sent.is_in_doubt and not sent.is_discarded)
+            unfinished.unwritten_count = self.end()
+        return unfinished
 
     @property
     def pending_count(self) -> int:
@@ -427,7 +459,7 @@ class Session(NewOperations[WriteOperation]):
             with self._lock:
                 self._seal()
             if self._mode == "background":
-                with self._noting_failure():
+                with self._noting_report(), self._noting_failure():
                     self._send(None)
 
     def _note_use(self) -> None:
@@ -442,6 +474,15 @@ class Session(NewOperations[WriteOperation]):
                 self._earlier = [batch for other in open_sessions(self._leader.rows) if other is not self
                                  for batch in other.pending_batches()]
                 self._note_use()
+            raise
+
+    @contextlib.contextmanager
+    def _noting_report(self) -> Iterator[None]:
+        try:
+            yield
+        except KuduStorageError as error:
+            for sent in tuple(self._sent):
+                sent.is_reported |= sent.operation.error is error
             raise
 
     def _write_sealed(self, timeout: float | None) -> None:

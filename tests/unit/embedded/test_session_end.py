@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 import subprocess
@@ -14,7 +15,7 @@ from support.waiting import until
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.errors import NoSpace, RowErrors, RowsNotWritten
+from kudu_storage.errors import NoSpace, RowErrors, RowsNotWritten, WaitTimeout
 from kudu_storage.tablet.writes.session import Session
 
 
@@ -66,6 +67,22 @@ def test_close_reports_how_many_operations_hit_a_full_disk(tmp_path: Path) -> No
         tablet.close()
     assert caught.value.count == 30 and tablet.closed
     assert rows_of(tmp_path / "t") == 0
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_closing_reports_the_outcome_of_a_batch_whose_last_flush_timed_out(tmp_path: Path, is_rejected: bool,
+                                                                           monkeypatch: pytest.MonkeyPatch) -> None:
+    def time_out(*_: object) -> None:
+        raise WaitTimeout("the disk is slow")
+
+    tablet = Tablet.create(tmp_path / "t", schema())
+    tablet.insert({"id": 1})
+    session = tablet.new_session()
+    session.apply(tablet.new_insert({"id": 1 if is_rejected else 2}))
+    monkeypatch.setattr(Session, "_wait_and_complete", time_out)
+    with pytest.raises(RowErrors) if is_rejected else contextlib.nullcontext():
+        tablet.close()
+    assert rows_of(tmp_path / "t") == (1 if is_rejected else 2)
 
 
 def test_a_with_block_left_by_an_exception_reports_unflushed_operations(tmp_path: Path,
