@@ -187,7 +187,7 @@ class CalledWithin(KuduStorageError, RuntimeError):
 
 
 class OutcomeUnknown(KuduStorageError):
-    """A write to a shared log or tablet may or may not have taken effect: its owner ended, or did not respond."""
+    """A write may or may not have taken effect: a shared directory's owner has ended, or closing cut the wait short."""
 
     kind = "outcome_unknown"
     fault = "peer"

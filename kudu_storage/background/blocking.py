@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.process_end import main_has_ended
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, Future
     from concurrent.futures import Executor
 
+_log = get_logger(__name__)
 _T = TypeVar("_T")
 # Threads start on demand, and a replica has only a few jobs at a time, so no job waits for another one.
 _THREADS_MAX: Final = 1024
@@ -134,6 +136,8 @@ async def _ended(running: Future[_T], when_cancelled: Callable[[], None]) -> _T:
         while not running.done():
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.wait([running])
+        if not running.cancelled() and (error := running.exception()) is not None:
+            _log.warning("a call that was cancelled has failed: %s", error)
         raise
 
 

@@ -13,6 +13,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet, schema_of
 from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.errors import KuduStorageError, RowsNotWritten, WaitTimeout
+from kudu_storage.tablet.writes.session import Session
 
 pytestmark = pytest.mark.simulated_servers
 COLUMNS = {"id": "int64 key", "a": "string", "b": "string"}
@@ -182,6 +183,28 @@ def test_a_write_that_has_timed_out_replaces_no_later_one_at_closing(opened, mod
         session.set_timeout_ms(WAIT_S * 1000)
         session.close()
         assert table.get(1)["a"] == "new"
+
+
+@on_tablets
+def test_closing_keeps_newer_rows_after_a_flush_that_has_sent_some_batches(opened, monkeypatch):
+    def send_only_one(session):
+        if session._sent:
+            raise WaitTimeout("the log is slow")
+        send(session)
+
+    send = Session._send_one
+    with opened() as table:
+        session = table.new_session()
+        for key, names in (1, "a"), (1, "b"), (2, "ab"):
+            session.apply(table.new_upsert({"id": key, **dict.fromkeys(names, "old")}))
+            if key == 1 and names == "a":
+                session.pending_batches()       # It ends the first batch.
+        with monkeypatch.context() as patch, pytest.raises(WaitTimeout):
+            patch.setattr(Session, "_send_one", send_only_one)
+            session.flush()
+        table.upsert((2, "new", "new"))
+        session.close()
+        assert rows_of(table) == [(1, "old", "old"), (2, "new", "new")]
 
 
 @pytest.mark.parametrize("opened", ["guest"], indirect=True)

@@ -59,6 +59,11 @@ class GuestOperation:
         return self.call.error
 
     @property
+    def is_withdrawn(self) -> bool:
+        """Whether a wait for it was given up. The owner may have begun it nonetheless."""
+        return self.call.is_withdrawn
+
+    @property
     def is_lost(self) -> bool:
         """Whether the batch is certainly not in the log, and may succeed if it is sent again."""
         error = self.call.error

@@ -12,7 +12,8 @@ N3  Closing the tablet flushes its sessions, and so does interpreter exit. Opera
     in a session that was dropped or left by an exception, are counted in an exception or a log message. So are those
     whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
-    complete the next batches, so the front of the queue is read again after each wait.
+    complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
+    that have not completed, to send them again or to close the session. A flush then begins anew, or raises.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
     batch is then unsent again, as one that waits for a transaction is in the owner.
 N6  If the session has failed to write and has taken no operation since, closing writes none that would undo a later
@@ -25,7 +26,7 @@ from __future__ import annotations
 import contextlib
 import weakref
 from collections import deque
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,6 +48,7 @@ from kudu_storage.errors import (
     LogPoisoned,
     MemoryBackpressure,
     NoSpace,
+    OutcomeUnknown,
     RequestWithdrawn,
     RowError,
     RowErrors,
@@ -67,6 +69,7 @@ from kudu_storage.tablet.writes.open_sessions import (
     note_open,
     open_sessions,
 )
+from kudu_storage.tablet.writes.rejected_rows import DetailedKinds, RejectedRows, is_awaited
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 
 if TYPE_CHECKING:
@@ -80,12 +83,6 @@ FLUSH_MODES: Final[dict[str, FlushMode]] = {
 BATCH_BYTES: Final = MIB            # a write request's operations
 
 
-class _Kinds(list[int]):
-    """The kinds of a batch's operations, if some of them write objects that were read."""
-
-    changes: dict[int, Changes]     # by position
-
-
 @dataclass(slots=True, eq=False)
 class _Sent:
     """A batch in the log or its queue, whose row results have not been collected yet."""
@@ -93,7 +90,7 @@ class _Sent:
     operation: SentBatch
     batch: RowBatch
     kinds: list[int]
-    is_discarded: bool = False      # It is dropped if it turns out to be withdrawn.
+    is_discarded: bool = False      # It is dropped if its withdrawal succeeds.
     is_reported: bool = False       # A call has raised its error.
 
     @property
@@ -106,6 +103,11 @@ class _Sent:
         """Whether the batch may or may not be in the log."""
         operation = self.operation
         return not (operation.acknowledged and (self.is_lost or isinstance(operation.error, SchemaMismatch | None)))
+
+    @property
+    def is_known_to_caller(self) -> bool:
+        """Whether the program has given the batch up, or has a call that will raise its error."""
+        return self.is_discarded or is_awaited(self.kinds)
 
 
 class Session(NewOperations[WriteOperation]):
@@ -129,17 +131,14 @@ class Session(NewOperations[WriteOperation]):
         self._lock = StepLock("a session method")
         self._timeout = timeout
         self._buffer_bytes = parse_bytes(buffer_size)
-        self._error_limit = error_limit
         self._interval = flush_interval
         self._sealed: deque[tuple[RowBatch, list[int]]] = deque()
         self._gathered = Gatherer(self._sealed, log_dropped)
         self._changes: dict[int, Changes] = {}          # of the gathered operations, by position
         self._sent: deque[_Sent] = deque()
         self._held_bytes = 0                            # of sealed and sent batches
-        self._errors: list[RowError] = []
-        self._error_count = 0                           # since get_pending_errors()
-        self._unreported = 0                            # rows refused that no flush has raised yet
-        self._fresh: list[RowError] = []                # of those, as many as `error_limit`
+        self._removal_count = 0                         # how often batches were taken out before they completed (N4)
+        self._rejected = RejectedRows(error_limit)
         self._failure: KuduStorageError | None = None   # of a flush in the background
         self._timer: Timer | None = None
         self._closed = False
@@ -191,6 +190,9 @@ class Session(NewOperations[WriteOperation]):
             RowErrors: In sync mode, the row was rejected.
         """
         self._require_open()
+        if self._mode == "sync":
+            self._apply_now(operation)
+            return
         gathered = self._gathered
         if self._mode == "manual" and self._held_bytes + gathered.size_bytes >= self._buffer_bytes:
             raise SessionFull(f"the session's buffer would hold {self._held_bytes + gathered.size_bytes} bytes of "
@@ -204,12 +206,35 @@ class Session(NewOperations[WriteOperation]):
             while not self._add_changes(operation, operation._changes):
                 self._begin(schema)
         self._earlier = None
-        if self._mode == "sync":
-            self.flush()
-        elif gathered.size_bytes >= BATCH_BYTES:
+        if gathered.size_bytes >= BATCH_BYTES:
             self._send_full()
         elif self._mode == "background" and self._timer is None:
             self._start_timer()
+
+    def _apply_now(self, operation: WriteOperation) -> None:
+        """Write an operation in a batch of its own, so that its error is raised here and not in another thread."""
+        batch, kinds, changes = self._leader.new_batch(schema_of(operation)), DetailedKinds(), operation._changes
+        kinds.changes, kinds.is_awaited = {} if changes is None else {0: changes}, True
+        if changes is None or not operation._is_needless:
+            batch.add(operation.kind, operation.values)
+            batch.conditions = None if operation._condition is None else {0: operation._condition}
+            kinds.append(operation.kind)
+        with uninterrupted:
+            with self._lock:
+                self._require_open()
+                self._earlier = None
+                if kinds:
+                    self._sealed.append((batch, kinds))
+                    self._held_bytes += batch.size_bytes
+            try:
+                self._write_all(self._timeout)
+            except BaseException:
+                with self._lock:
+                    self._rejected.stop_awaiting(kinds)
+                raise
+            with self._lock:
+                self._rejected.stop_awaiting(kinds)
+                self._rejected.raise_unraised()
 
     def flush(self, timeout: Duration | None = None) -> None:
         """Send the buffered operations and wait until they are durable and visible to reads.
@@ -224,12 +249,8 @@ class Session(NewOperations[WriteOperation]):
             TabletClosed: The tablet is closed.
         """
         timeout = self._timeout if timeout is None else seconds(timeout)
-        with uninterrupted, self._noting_report():
-            with self._lock:
-                self._require_open()
-                self._raise_failure()
-                self._seal()
-            self._write_sealed(timeout)
+        with uninterrupted:
+            self._write_all(timeout)
             self._raise_row_errors()
 
     async def flush_async(self) -> None:
@@ -238,17 +259,24 @@ class Session(NewOperations[WriteOperation]):
         Raises as `flush()`. Where that would wait for memory, this raises MemoryBackpressure at once: sleep, then call
         it again.
         """
-        with uninterrupted, self._noting_report(), self._lock:
-            self._require_open()
-            self._raise_failure()
-            self._seal()
-        while True:
-            # A withdrawn batch is unsent again (N5).
-            with contextlib.suppress(RequestWithdrawn), self._noting_report(), self._noting_failure():
-                await self._write_sealed_async()
-                break
+        try:
+            await self._write_all_async()
+        except KuduStorageError as error:
+            self._note_reported(error)
+            raise
         with uninterrupted:
             self._raise_row_errors()
+
+    async def _write_all_async(self) -> None:
+        with uninterrupted, self._lock:
+            removal_count = self._begin_flush()
+        while True:
+            # A withdrawn batch is unsent again (N5).
+            with contextlib.suppress(RequestWithdrawn), self._noting_failure():
+                await self._write_sealed_async()
+                if removal_count == self._removal_count:
+                    return
+            removal_count = self._begin_flush_anew()
 
     async def _write_sealed_async(self) -> None:
         while self._sealed:
@@ -279,7 +307,7 @@ class Session(NewOperations[WriteOperation]):
             self._held_bytes -= sum(batch.size_bytes for batch, _ in self._sealed)
             self._sealed.clear()
             for sent in self._sent:
-                sent.is_discarded = True
+                sent.is_discarded = sent.operation.is_withdrawn
         return count
 
     def has_pending_operations(self) -> bool:
@@ -289,15 +317,13 @@ class Session(NewOperations[WriteOperation]):
     @property
     def has_news(self) -> bool:
         """Whether `flush()` has something to do or to raise, including the error of a background flush."""
-        return self.has_pending_operations() or self._unreported > 0 or self._failure is not None
+        with uninterrupted, self._lock:
+            return self.has_pending_operations() or self._rejected.unraised_count > 0 or self._failure is not None
 
     def get_pending_errors(self) -> tuple[list[RowError], bool]:
         """Return the rows rejected since the last call, and whether there were more than `error_limit` of them."""
         with uninterrupted, self._lock:
-            errors, overflowed = self._errors, self._error_count > len(self._errors)
-            self._errors, self._error_count = [], 0
-            self._fresh, self._unreported = [], 0
-            return errors, overflowed
+            return self._rejected.take_pending()
 
     def close(self) -> None:
         """Flush the remaining operations and close the session. Idempotent.
@@ -328,7 +354,8 @@ class Session(NewOperations[WriteOperation]):
             for sent in [sent for sent in self._sent if sent.is_reported and not sent.is_lost]:
                 self._sent.remove(sent)
                 self._held_bytes -= sent.batch.size_bytes
-                self._note_use()
+                if self._earlier is not None:
+                    self._earlier.append(sent.batch)
 
     def keep_newer_rows(self) -> None:
         """Drop the operations that closing must not write (N6). For internal use."""
@@ -339,9 +366,8 @@ class Session(NewOperations[WriteOperation]):
                 sent.operation.token.wait(self._timeout)
         with uninterrupted, self._lock:
             self._seal()
-            if not all(sent.is_lost for sent in self._sent):        # Its own writes would pass for newer ones.
-                return
             self._take_back_lost()
+            earlier = earlier + [sent.batch for sent in self._sent]     # Its own writes are no newer ones either.
             unsent, used_at = list(self._sealed), self._used_at
         kept = without_newer_rows(unsent, used_at, earlier, self._leader.rows, reads, self._timeout)
         with uninterrupted, self._lock:
@@ -366,6 +392,9 @@ class Session(NewOperations[WriteOperation]):
                 log_rejected(error, why)
             except KuduStorageError as error:
                 why = f"{why}: {error}"
+        if self._leader.rows.is_of_this_process:
+            with uninterrupted, contextlib.suppress(KuduStorageError):      # give_up() counts that batch.
+                self._complete_written(lambda operation: operation.acknowledged)
         unfinished = self.give_up()
         unfinished.log(why)
         return unfinished.unwritten_count
@@ -374,15 +403,14 @@ class Session(NewOperations[WriteOperation]):
         """Close permanently without waiting, and return what the caller has to report (N3). For internal use."""
         unfinished = Unfinished()
         with uninterrupted:
-            while (sent := self._oldest()) is not None and sent.operation.settled \
-                    and not (sent.is_lost or sent.is_in_doubt):
-                self._complete(sent)
-            try:
-                self._raise_row_errors()
-            except RowErrors as error:
-                unfinished.rejected.append(error)
-            unfinished.in_doubt_count = sum(sent.batch.count for sent in tuple(self._sent)
-                                            if sent.is_in_doubt and not sent.is_discarded)
+            if self._leader.rows.is_of_this_process:
+                self._complete_written(lambda operation: operation.settled)
+                try:
+                    self._raise_row_errors()
+                except RowErrors as error:
+                    unfinished.rejected.append(error)
+                unfinished.in_doubt_count = sum(sent.batch.count for sent in tuple(self._sent)
+                                                if sent.is_in_doubt and not sent.is_known_to_caller)
             unfinished.unwritten_count = self.end()
         return unfinished
 
@@ -402,6 +430,7 @@ class Session(NewOperations[WriteOperation]):
             self._closed = True
             self._seal(close=True)
             count = self._unsent_count + sum(sent.batch.count for sent in self._sent if sent.is_lost)
+            self._removal_count += bool(self._sealed or self._sent)
             self._sealed.clear()
             self._sent.clear()
             self._held_bytes, self._earlier = 0, None
@@ -420,9 +449,11 @@ class Session(NewOperations[WriteOperation]):
 
     @finalizer
     def __del__(self) -> None:
-        """Log the rows that were rejected in the background (N3). The Gatherer reports those that were never sent."""
-        if getattr(self, "_unreported", 0) and not self._closed and self._leader.rows.is_of_this_process:
-            log_rejected(RowErrors(self._fresh, self._unreported), "their session was garbage collected")
+        """Log what became of the batches that were sent (N3). Without any, the Gatherer reports the unsent ones."""
+        if hasattr(self, "_mode") and (self._sent or self._rejected.unraised_count) and not self._closed \
+                and self._leader.rows.is_of_this_process:
+            self.forget_reported()
+            self.give_up().log("their session was garbage collected")
 
     def __repr__(self) -> str:
         return f"<Session {self._mode}, {self._held_bytes} bytes wait>"
@@ -449,7 +480,7 @@ class Session(NewOperations[WriteOperation]):
         taken = self._gathered.take(close=close)
         if taken is not None:
             if self._changes:
-                taken = taken[0], (kinds := _Kinds(taken[1]))
+                taken = taken[0], (kinds := DetailedKinds(taken[1]))
                 kinds.changes, self._changes = self._changes, {}
             self._sealed.append(taken)
             self._held_bytes += taken[0].size_bytes
@@ -459,8 +490,12 @@ class Session(NewOperations[WriteOperation]):
             with self._lock:
                 self._seal()
             if self._mode == "background":
-                with self._noting_report(), self._noting_failure():
-                    self._send(None)
+                try:
+                    with self._noting_failure():
+                        self._send(None)
+                except KuduStorageError as error:
+                    self._note_reported(error)
+                    raise
 
     def _note_use(self) -> None:
         self._used_at = max(hybrid_time.now(), (self._leader.rows.applied_timestamp or 0) + 1)
@@ -476,21 +511,44 @@ class Session(NewOperations[WriteOperation]):
                 self._note_use()
             raise
 
-    @contextlib.contextmanager
-    def _noting_report(self) -> Iterator[None]:
+    def _note_reported(self, error: KuduStorageError) -> None:
+        for sent in tuple(self._sent):
+            sent.is_reported |= sent.operation.error is error
+
+    def _write_all(self, timeout: float | None) -> None:
         try:
-            yield
+            with self._lock:
+                removal_count = self._begin_flush()
+            self._write_sealed(timeout, removal_count)
         except KuduStorageError as error:
-            for sent in tuple(self._sent):
-                sent.is_reported |= sent.operation.error is error
+            self._note_reported(error)
             raise
 
-    def _write_sealed(self, timeout: float | None) -> None:
+    def _begin_flush(self) -> int:
+        """Queue the current batch, and return the number of removals so far. The caller holds the lock."""
+        self._require_open()
+        self._raise_failure()
+        self._seal()
+        return self._removal_count
+
+    def _write_sealed(self, timeout: float | None, removal_count: int) -> None:
         while True:
             # A withdrawn batch is unsent again (N5).
             with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 self._send(timeout)
-                return self._complete_all(timeout)
+                self._complete_all(timeout)
+                if removal_count == self._removal_count:
+                    return
+            removal_count = self._begin_flush_anew()
+
+    def _begin_flush_anew(self) -> int:
+        """Return the number of removals so far, or raise if the session was closed during the flush (N4)."""
+        removal_count = self._removal_count
+        if self._closed:
+            self._leader.rows.require_usable()
+            raise OutcomeUnknown("the session was closed during its flush, whose operations may or may not have been "
+                                 "written", advice="check whether they took effect")
+        return removal_count
 
     def _send(self, timeout: float | None) -> None:
         while self._sealed:
@@ -523,17 +581,16 @@ class Session(NewOperations[WriteOperation]):
                 self._take_back_lost()      # it was lost just now: again from there on
                 return
             except SchemaMismatch as error:
-                self._sealed.popleft()
                 self._held_bytes -= batch.size_bytes
                 self._refuse(kinds, error)
-                return
-            self._sealed.popleft()
-            self._sent.append(_Sent(operation, batch, kinds))
+            else:
+                self._sent.append(_Sent(operation, batch, kinds))
+            self._sealed.popleft()          # last, because other flushes read the queues without the lock
 
     def _refuse(self, kinds: list[int], error: SchemaMismatch) -> None:
         """Record a row error for each operation of a batch that sets a column the tablet no longer has."""
-        self._note_errors([RowInvalid(RowOp(kind).name.lower(), None, error.detail)
-                           for kind in kinds[:self._error_limit]], len(kinds))
+        self._rejected.add(kinds, [RowInvalid(RowOp(kind).name.lower(), None, error.detail)
+                                   for kind in kinds[:self._rejected.limit]], len(kinds))
 
     def _oldest(self) -> _Sent | None:
         try:
@@ -558,6 +615,12 @@ class Session(NewOperations[WriteOperation]):
             if sent.operation.timestamp == last:
                 return
 
+    def _complete_written(self, is_ready: Callable[[SentBatch], bool]) -> None:
+        """Complete the batches that are known to be in the log, without waiting for others."""
+        while (sent := self._oldest()) is not None and is_ready(sent.operation) \
+                and not (sent.is_lost or sent.is_in_doubt):
+            self._complete(sent)
+
     def _wait_and_complete(self, sent: _Sent, timeout: float | None) -> None:
         if not sent.operation.settled:
             try:
@@ -579,20 +642,22 @@ class Session(NewOperations[WriteOperation]):
                 if operation.is_lost:
                     self._take_back_lost()
                 raise
-            self._sent.popleft()
             self._note_use()
             self._held_bytes -= sent.batch.size_bytes
-            if isinstance(sent.kinds, _Kinds) and operation.failed_count == len(operation.failures):
+            if isinstance(sent.kinds, DetailedKinds) and operation.failed_count == len(operation.failures):
                 for position in sent.kinds.changes.keys() - {failure.number for failure in operation.failures}:
                     sent.kinds.changes[position].confirm()
             if operation.failed_count:
-                failures = operation.failures[:self._error_limit]
+                failures = operation.failures[:self._rejected.limit]
                 schema = sent.batch.client_schema if operation.values else self._leader.rows.schema
-                self._note_errors(row_errors(schema, failures, sent.kinds, operation.values), operation.failed_count)
+                errors = row_errors(schema, failures, sent.kinds, operation.values)
+                self._rejected.add(sent.kinds, errors, operation.failed_count)
+            self._sent.popleft()            # last, as in _send_one()
 
     def _take_back_lost(self) -> None:
         """Requeue a batch lost for lack of space, and those after it (stores/ports.K1). The caller holds the lock."""
         lost = [sent for sent in self._sent if sent.is_lost]
+        self._removal_count += bool(lost)
         for sent in reversed(lost):
             if sent.is_discarded and isinstance(sent.operation.error, RequestWithdrawn):
                 self._held_bytes -= sent.batch.size_bytes
@@ -600,20 +665,10 @@ class Session(NewOperations[WriteOperation]):
                 self._sealed.appendleft((sent.batch, sent.kinds))
         self._sent = deque(sent for sent in self._sent if sent not in lost)
 
-    def _note_errors(self, errors: list[RowError], count: int) -> None:
-        self._error_count += count
-        self._unreported += count
-        self._errors += errors[:self._error_limit - len(self._errors)]
-        self._fresh += errors[:self._error_limit - len(self._fresh)]
-
     def _raise_row_errors(self) -> None:
-        if not self._unreported:
-            return
-        with self._lock:
-            count, errors = self._unreported, self._fresh
-            self._unreported, self._fresh = 0, []
-        if count:
-            raise RowErrors(errors, count)
+        if self._rejected.unraised_count:
+            with self._lock:
+                self._rejected.raise_unraised()
 
     # -- the background ------------------------------------------------------------------------------------------------
     def _start_timer(self) -> None:
@@ -643,7 +698,8 @@ class Session(NewOperations[WriteOperation]):
                 if self._closed or self._leader.rows.closed or self._mode != "background":
                     return
                 self._seal()
-            self._write_sealed(None)
+                removal_count = self._removal_count
+            self._write_sealed(None, removal_count)
         except KuduStorageError as error:
             self._failure = error               # for the next flush()
         finally:

@@ -126,6 +126,11 @@ class InFlight:
             return True
 
     @property
+    def is_withdrawn(self) -> bool:
+        """False: only a guest of a shared tablet can withdraw an operation."""
+        return False
+
+    @property
     def is_lost(self) -> bool:
         """Whether the operation was lost for lack of space, and is not in the log."""
         if self.settled:

@@ -2,17 +2,20 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import gc
 import os
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.sharing import owner_stopped, people_schema
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Tablet
-from kudu_storage.errors import LogPoisoned, OutcomeUnknown, RowsNotWritten, WaitTimeout
+from kudu_storage.errors import LogPoisoned, OutcomeUnknown, RowsNotWritten, TabletClosed, WaitTimeout
 from kudu_storage.tablet.writes.session import Session
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
@@ -64,6 +67,38 @@ def test_closing_raises_nothing_for_operations_that_were_discarded(guest, monkey
         session.discard()
         guest.close()
     assert "row operations" not in caplog.text
+
+
+def test_discarding_spares_a_batch_that_was_sent_and_not_given_up(guest, monkeypatch):
+    session = session_with_a_row(guest)
+    with ThreadPoolExecutor(1) as thread, owner_stopped(monkeypatch):
+        flushing = thread.submit(session.flush, WAIT_S)
+        wait_until(lambda: bool(session._sent))
+        assert session.discard() == 0
+        with pytest.raises(OutcomeUnknown, match=IN_DOUBT):
+            guest.close()
+    assert isinstance(flushing.exception(), TabletClosed | OutcomeUnknown)
+
+
+def test_a_write_in_the_mode_sync_raises_its_own_error_if_the_guest_is_closed(guest, monkeypatch):
+    session = guest.new_session("sync")
+    operation = guest.new_upsert((1, "unconfirmed"))
+    with ThreadPoolExecutor(1) as thread, owner_stopped(monkeypatch):
+        writing = thread.submit(session.apply, operation)
+        wait_until(lambda: bool(session._sent))
+        session.set_timeout_ms(20)
+        guest.close()
+    assert isinstance(writing.exception(), TabletClosed | OutcomeUnknown)
+
+
+def test_a_dropped_session_logs_the_operations_in_doubt(guest, monkeypatch, caplog):
+    session = session_with_a_row(guest)
+    with owner_stopped(monkeypatch):
+        with contextlib.suppress(WaitTimeout):
+            session.flush()
+        del session
+        gc.collect()
+    assert "may or may not have been written: their session was garbage collected" in caplog.text
 
 
 @pytest.mark.parametrize("block", ["session", "tablet"])
