@@ -187,7 +187,7 @@ class CalledWithin(KuduStorageError, RuntimeError):
 
 
 class OutcomeUnknown(KuduStorageError):
-    """A write may or may not have taken effect: a shared directory's owner has ended, or closing cut the wait short."""
+    """A write may or may not have taken effect: a shared directory's owner ended, or its session was given up."""
 
     kind = "outcome_unknown"
     fault = "peer"

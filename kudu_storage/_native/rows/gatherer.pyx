@@ -12,7 +12,6 @@ cdef class Gatherer:
     cdef object _schema
     cdef object _batch
     cdef list _kinds
-    cdef bint _is_closed
     cdef object _sealed
     cdef object _on_count
     cdef long _pid
@@ -35,10 +34,10 @@ cdef class Gatherer:
             self._on_count(count)
 
     def begin(self, schema, batch not None):
-        """Fill this batch with operations made for `schema`, unless there are others in another one, or it is closed."""
+        """Fill this batch with operations made for `schema`, unless there are others in another one."""
         self._lock._take(-1)
         try:
-            if not self._is_closed and (self._batch is None or not self._batch.count):
+            if self._batch is None or not self._batch.count:
                 self._schema, self._batch, self._kinds = schema, batch, []
         finally:
             self._lock._give_back()
@@ -59,16 +58,12 @@ cdef class Gatherer:
         finally:
             self._lock._give_back()
 
-    def take(self, *, bint close=False):
-        """(batch, kinds), or None where there is no operation. close: no other batch is begun."""
+    def take(self):
+        """(batch, kinds), or None where there is no operation. Afterwards, add() needs another begin()."""
         self._lock._take(-1)
         try:
-            self._is_closed |= close
-            if self._batch is None or not self._batch.count:
-                return None
-            taken = self._batch, self._kinds
-            self._batch = None
-            return taken
+            batch, self._batch = self._batch, None
+            return None if batch is None or not batch.count else (batch, self._kinds)
         finally:
             self._lock._give_back()
 

@@ -13,7 +13,7 @@ N3  Closing the tablet flushes its sessions, and so does interpreter exit. Opera
     whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
-    that have not completed, to send them again or to close the session. A flush then begins anew, or raises.
+    that have not completed, to send them again or to drop them. A flush then begins anew, or raises.
 N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
     batch is then unsent again, as one that waits for a transaction is in the owner.
 N6  If the session has failed to write and has taken no operation since, closing writes none that would undo a later
@@ -114,7 +114,8 @@ class Session(NewOperations[WriteOperation]):
     """A write session, which batches row operations and reports their errors. Use `Tablet.new_session()`.
 
     In the mode "manual", `apply()` only buffers. In "sync" it writes and waits, and in "background" it sends each full
-    batch of 1 MiB. Threads may share a session.
+    batch of 1 MiB. Threads may share a session: a rejected row is then raised once, by the next `flush()` of any
+    thread, or in "sync" by its own `apply()`.
 
     Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
     exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
@@ -137,7 +138,7 @@ class Session(NewOperations[WriteOperation]):
         self._changes: dict[int, Changes] = {}          # of the gathered operations, by position
         self._sent: deque[_Sent] = deque()
         self._held_bytes = 0                            # of sealed and sent batches
-        self._removal_count = 0                         # how often batches were taken out before they completed (N4)
+        self._requeue_count = self._drop_count = 0      # Each is raised before the queues change (N4).
         self._rejected = RejectedRows(error_limit)
         self._failure: KuduStorageError | None = None   # of a flush in the background
         self._timer: Timer | None = None
@@ -222,12 +223,12 @@ class Session(NewOperations[WriteOperation]):
         with uninterrupted:
             with self._lock:
                 self._require_open()
-                self._earlier = None
+                self._earlier, drop_count = None, self._drop_count
                 if kinds:
                     self._sealed.append((batch, kinds))
                     self._held_bytes += batch.size_bytes
             try:
-                self._write_all(self._timeout)
+                self._write_all(self._timeout, drop_count)
             except BaseException:
                 with self._lock:
                     self._rejected.stop_awaiting(kinds)
@@ -250,7 +251,7 @@ class Session(NewOperations[WriteOperation]):
         """
         timeout = self._timeout if timeout is None else seconds(timeout)
         with uninterrupted:
-            self._write_all(timeout)
+            self._write_all(timeout, self._drop_count)
             self._raise_row_errors()
 
     async def flush_async(self) -> None:
@@ -268,15 +269,18 @@ class Session(NewOperations[WriteOperation]):
             self._raise_row_errors()
 
     async def _write_all_async(self) -> None:
-        with uninterrupted, self._lock:
-            removal_count = self._begin_flush()
+        drop_count = self._drop_count
+        with uninterrupted:
+            self._begin_flush()
         while True:
+            with uninterrupted, self._lock:
+                requeue_count = self._requeue_count
             # A withdrawn batch is unsent again (N5).
             with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 await self._write_sealed_async()
-                if removal_count == self._removal_count:
-                    return
-            removal_count = self._begin_flush_anew()
+                if requeue_count == self._requeue_count:
+                    break
+        self._require_no_drop(drop_count)
 
     async def _write_sealed_async(self) -> None:
         while self._sealed:
@@ -304,10 +308,12 @@ class Session(NewOperations[WriteOperation]):
             self._seal()
             self._take_back_lost()
             count = self._unsent_count
+            withdrawn = [sent for sent in self._sent if sent.operation.is_withdrawn and not sent.is_discarded]
+            self._drop_count += bool(count or withdrawn)
             self._held_bytes -= sum(batch.size_bytes for batch, _ in self._sealed)
             self._sealed.clear()
-            for sent in self._sent:
-                sent.is_discarded = sent.operation.is_withdrawn
+            for sent in withdrawn:
+                sent.is_discarded = True
         return count
 
     def has_pending_operations(self) -> bool:
@@ -338,9 +344,10 @@ class Session(NewOperations[WriteOperation]):
             if self.has_news:
                 self.flush()
         finally:
-            with uninterrupted:
-                if not self.pending_count:
-                    self.end()
+            with uninterrupted, self._lock:
+                self._seal()
+                if not (self._sealed or self._sent or self._rejected.unraised_count):
+                    self._mark_closed()
 
     def pending_batches(self) -> list[RowBatch]:
         """Return the batches of the operations that have not completed. For internal use."""
@@ -352,6 +359,7 @@ class Session(NewOperations[WriteOperation]):
         """Drop the batches in doubt whose error a call has raised, before the last flush (N3). For internal use."""
         with uninterrupted, self._lock:
             for sent in [sent for sent in self._sent if sent.is_reported and not sent.is_lost]:
+                self._drop_count += 1
                 self._sent.remove(sent)
                 self._held_bytes -= sent.batch.size_bytes
                 if self._earlier is not None:
@@ -371,7 +379,8 @@ class Session(NewOperations[WriteOperation]):
             unsent, used_at = list(self._sealed), self._used_at
         kept = without_newer_rows(unsent, used_at, earlier, self._leader.rows, reads, self._timeout)
         with uninterrupted, self._lock:
-            if list(self._sealed) == unsent:        # Otherwise another thread is using the session.
+            if kept is not unsent and list(self._sealed) == unsent:     # Another thread may be using the session.
+                self._drop_count += 1
                 self._held_bytes += sum(one.size_bytes for one, _ in kept) - sum(one.size_bytes for one, _ in unsent)
                 self._sealed.clear()
                 self._sealed.extend(kept)
@@ -427,15 +436,12 @@ class Session(NewOperations[WriteOperation]):
     def end(self) -> int:
         """Close permanently, and return the number of operations that are certainly not in the log."""
         with self._lock:
-            self._closed = True
-            self._seal(close=True)
+            self._seal()
             count = self._unsent_count + sum(sent.batch.count for sent in self._sent if sent.is_lost)
-            self._removal_count += bool(self._sealed or self._sent)
+            self._drop_count += bool(self._sealed or self._sent)
             self._sealed.clear()
             self._sent.clear()
-            self._held_bytes, self._earlier = 0, None
-            self._stop_timer()
-            note_closed(self)
+            self._mark_closed()
             return count
 
     def __enter__(self) -> Session:
@@ -461,11 +467,11 @@ class Session(NewOperations[WriteOperation]):
     # -- steps: within a block of `uninterrupted` ----------------------------------------------------------------------
     def _begin(self, schema: Schema) -> None:
         """Start a new batch for operations that were created with this schema."""
-        self._require_open()
-        if self._gathered.count:            # the tablet's were changed since
-            with uninterrupted, self._lock:
-                self._seal()
-        self._gathered.begin(schema, self._leader.new_batch(schema))
+        batch = self._leader.new_batch(schema)
+        with uninterrupted, self._lock:
+            self._require_open()
+            self._seal()            # Another thread has begun that batch, or the schema was changed since.
+            self._gathered.begin(schema, batch)
 
     def _add_changes(self, operation: WriteOperation, changes: Changes) -> bool:
         with uninterrupted, self._lock:
@@ -475,9 +481,15 @@ class Session(NewOperations[WriteOperation]):
                 self._changes[position] = changes
         return bool(is_added)
 
-    def _seal(self, *, close: bool = False) -> None:
-        """Queue the current batch for sending. The caller holds the lock. `close` rejects further operations."""
-        taken = self._gathered.take(close=close)
+    def _mark_closed(self) -> None:
+        """The caller holds the lock, and the queues are empty."""
+        self._closed, self._held_bytes, self._earlier = True, 0, None
+        self._stop_timer()
+        note_closed(self)
+
+    def _seal(self) -> None:
+        """Queue the current batch for sending. No operation is added while the caller goes on holding the lock."""
+        taken = self._gathered.take()
         if taken is not None:
             if self._changes:
                 taken = taken[0], (kinds := DetailedKinds(taken[1]))
@@ -515,40 +527,38 @@ class Session(NewOperations[WriteOperation]):
         for sent in tuple(self._sent):
             sent.is_reported |= sent.operation.error is error
 
-    def _write_all(self, timeout: float | None) -> None:
+    def _write_all(self, timeout: float | None, drop_count: int) -> None:
         try:
-            with self._lock:
-                removal_count = self._begin_flush()
-            self._write_sealed(timeout, removal_count)
+            self._begin_flush()
+            self._write_sealed(timeout)
         except KuduStorageError as error:
             self._note_reported(error)
             raise
+        self._require_no_drop(drop_count)
 
-    def _begin_flush(self) -> int:
-        """Queue the current batch, and return the number of removals so far. The caller holds the lock."""
-        self._require_open()
-        self._raise_failure()
-        self._seal()
-        return self._removal_count
+    def _begin_flush(self) -> None:
+        with self._lock:
+            self._require_open()
+            self._raise_failure()
+            self._seal()
 
-    def _write_sealed(self, timeout: float | None, removal_count: int) -> None:
+    def _write_sealed(self, timeout: float | None) -> None:
         while True:
+            with self._lock:
+                requeue_count = self._requeue_count
             # A withdrawn batch is unsent again (N5).
             with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 self._send(timeout)
                 self._complete_all(timeout)
-                if removal_count == self._removal_count:
+                if requeue_count == self._requeue_count:
                     return
-            removal_count = self._begin_flush_anew()
 
-    def _begin_flush_anew(self) -> int:
-        """Return the number of removals so far, or raise if the session was closed during the flush (N4)."""
-        removal_count = self._removal_count
-        if self._closed:
+    def _require_no_drop(self, drop_count: int) -> None:
+        """Raise if operations were dropped since a flush began, so that empty queues do not mean success (N4)."""
+        if drop_count != self._drop_count:
             self._leader.rows.require_usable()
-            raise OutcomeUnknown("the session was closed during its flush, whose operations may or may not have been "
-                                 "written", advice="check whether they took effect")
-        return removal_count
+            raise OutcomeUnknown("discard() or closing has dropped operations of the session during this flush",
+                                 advice="check which of them took effect")
 
     def _send(self, timeout: float | None) -> None:
         while self._sealed:
@@ -657,7 +667,7 @@ class Session(NewOperations[WriteOperation]):
     def _take_back_lost(self) -> None:
         """Requeue a batch lost for lack of space, and those after it (stores/ports.K1). The caller holds the lock."""
         lost = [sent for sent in self._sent if sent.is_lost]
-        self._removal_count += bool(lost)
+        self._requeue_count += bool(lost)
         for sent in reversed(lost):
             if sent.is_discarded and isinstance(sent.operation.error, RequestWithdrawn):
                 self._held_bytes -= sent.batch.size_bytes
@@ -698,8 +708,7 @@ class Session(NewOperations[WriteOperation]):
                 if self._closed or self._leader.rows.closed or self._mode != "background":
                     return
                 self._seal()
-                removal_count = self._removal_count
-            self._write_sealed(None, removal_count)
+            self._write_sealed(None)
         except KuduStorageError as error:
             self._failure = error               # for the next flush()
         finally:

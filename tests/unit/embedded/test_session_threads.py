@@ -12,7 +12,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Tablet, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.errors import NoSpace, OutcomeUnknown, RowErrors
+from kudu_storage.errors import InvalidArgument, NoSpace, OutcomeUnknown, RowErrors
 from kudu_storage.tablet.writes.session import Session
 
 SCHEMA = schema_of({"id": "int64 key"})
@@ -74,14 +74,30 @@ def test_a_full_disk_fails_each_flush_that_waits_for_the_batch(tmp_path, monkeyp
         assert tablet.contains(2)
 
 
+def leave_by_an_exception(session):
+    with contextlib.suppress(ZeroDivisionError), session:
+        raise ZeroDivisionError
+
+
 @each_flush
-def test_a_flush_fails_if_another_thread_closes_the_session_without_its_operations(tablet, flush):
+@pytest.mark.parametrize(("tablet", "drop"), [("tablet", leave_by_an_exception), ("guest", leave_by_an_exception),
+                                              ("tablet", Session.discard)], indirect=["tablet"])
+def test_a_flush_fails_if_another_thread_drops_its_operations(tablet, flush, drop):
     session = tablet.new_session()
     session.apply(tablet.new_insert((1,)))
     with ThreadPoolExecutor(1) as thread, tablet.transaction() as transaction:
         transaction.get(1)
         flushing = thread.submit(flush, session)
         wait_until(lambda: bool(session._sealed or session._sent))
-        with contextlib.suppress(ZeroDivisionError), session:
-            raise ZeroDivisionError
+        drop(session)
     assert isinstance(flushing.exception(), OutcomeUnknown)
+
+
+def test_a_closed_session_takes_no_operation_for_a_batch_that_was_begun(tablet):
+    """Another thread's apply() may be between its check that the session is open and adding its operation."""
+    session, operation = tablet.new_session(), tablet.new_insert((1,))
+    session._begin(operation.schema)
+    session.close()
+    assert not session._gathered.add(operation.schema, operation.kind, operation.values)
+    with pytest.raises(InvalidArgument, match="closed"):
+        session._begin(operation.schema)
