@@ -245,6 +245,7 @@ class Session(NewOperations[WriteOperation]):
             WaitTimeout: The timeout expired. Nothing is lost; call `flush()` again.
             NoSpace: The disk is full. Operations that are not in the log are kept for the next `flush()`.
             MemoryBackpressure: The memory budget is exhausted. Operations are kept, as for `NoSpace`.
+            OutcomeUnknown: Another thread has dropped operations meanwhile, or the owner cannot tell their outcome.
             LogPoisoned: A log write or sync failed.
             TabletFailed: The tablet failed and must be opened again.
             TabletClosed: The tablet is closed.
