@@ -63,7 +63,7 @@ COLD_HELPERS = (r"AddTraceback|CreateCodeObjectForTraceback|\w+_code_objects?|Py
 def compiler_flags() -> list[str]:
     # -O2 would save an eighth of the compiler's time, and cost scans, flushes and replays up to a tenth of their speed.
     flags = ["-Og", "-g1", "-UNDEBUG"] if DEBUG else ["-O3", "-g0", "-fno-plt"]
-    flags += ["-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes", "-Wno-unused-function"]
+    flags += ["-std=gnu23", "-fvisibility=hidden", "-Wno-unreachable-code", "-Wno-attributes", "-Wno-unused-function"]
     if SANITIZE:
         # Instrumented code takes more than twice as long to compile with -O1.
         flags += ["-g1", "-Og", "-fno-omit-frame-pointer", f"-fsanitize={SANITIZE}"]
@@ -204,7 +204,6 @@ def spare_glue(code: str) -> str:
     # The compiler still inlines the helpers that are small. In C23, CYTHON_UNUSED cannot stand after `static`.
     code = mark("CYTHON_INLINE ", r"__Pyx\w+\(", "__attribute__((unused))")
     # Bodies of `def` functions without a loop. Only a function's last line begins with a brace.
-    # A possessive repeat would never match here in Python 3.11.2.
     return mark("", r"__pyx_(?:pf|gb)_\w+\(.*\{\n(?:(?!\}| *(?:for|while) \().*\n)*\}\n", GLUE[0])
 
 

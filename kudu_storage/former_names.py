@@ -8,14 +8,12 @@ from __future__ import annotations
 import importlib
 import sys
 from importlib.machinery import ModuleSpec
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage.included_files import EXTENSION_OF
 
 if TYPE_CHECKING:
     from types import ModuleType
-
-_Class = TypeVar("_Class", bound=type)
 
 
 def _moved(source: str, target: str, names: str) -> dict[str, str]:
@@ -96,7 +94,7 @@ def logger_name(module: str) -> str:
     return _translated(module, _FORMER_NAMES) or module
 
 
-def keeps_former_module(cls: _Class) -> _Class:
+def keeps_former_module[Class: type](cls: Class) -> Class:
     """Decorate a public class that has moved. Its `__module__`, and so its repr and its pickles, stay as released."""
     cls.__module__ = _translated(cls.__module__, _FORMER_NAMES) or cls.__module__
     importlib.import_module(cls.__module__)     # inspect and typing look the name up in sys.modules.

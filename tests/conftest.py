@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import os
 import signal
-import tarfile
 from pathlib import Path
 
 import hypothesis
@@ -33,10 +32,6 @@ hypothesis.settings.register_profile("untimed", deadline=None, derandomize=EFFOR
 hypothesis.settings.load_profile("untimed")
 # Otherwise it times each garbage collection in a callback, which swallows the KeyboardInterrupt of a later test.
 junkdrawer._gc_initialized = True
-
-# Python 3.12 and 3.13 warn of an extraction without a filter, and Debian 12's Python 3.11.2 has no filters.
-if hasattr(tarfile, "data_filter"):
-    tarfile.TarFile.extraction_filter = staticmethod(tarfile.data_filter)
 
 # A shell's background jobs ignore Ctrl-C, which tests send to themselves.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -84,7 +84,7 @@ async def create_tablets(servers: list[Server], count: int, flushed: bool) -> No
         await group[0].lead(number)
         await group[0].write(number, range(ROWS))
     if flushed:
-        await asyncio.gather(*map(flush, servers, group))
+        await asyncio.gather(*map(flush, servers, group, strict=True))
     for one in group:
         await one.channel.close()
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_storage.process.forks import PerProcess, process_lock
 from kudu_storage.rpc.event_loop import EventLoop
 
-_T = TypeVar("_T")
 
-
-def run_blocking(call: Coroutine[Any, Any, _T]) -> _T:
+def run_blocking[T](call: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in the background thread, and wait for it. Ctrl-C cancels it."""
     future = asyncio.run_coroutine_threadsafe(call, background_loop())
     try:

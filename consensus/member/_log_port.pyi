@@ -1,6 +1,6 @@
 from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, final
+from typing import Any, Final, NamedTuple, final
 
 from consensus.member.log_marks import LogMarks
 from consensus.member.log_port import Events
@@ -14,7 +14,6 @@ REQUEST_BYTES_MAX: Final[int]
 COMMITS_S: Final[float]
 SLOW_WRITE_S: Final[float]
 SLOW_DISK_S: Final[float]
-_Place = TypeVar("_Place")
 
 class Applicable(NamedTuple):
     """Operations to apply, and their runs, from which COMMITs are made."""
@@ -38,7 +37,7 @@ class Proposed:
     @property
     def timestamp(self) -> int: ...
     def __new__(cls, payloads: list[bytes], timestamp: int) -> Proposed: ...
-    def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place: ...
+    def write_to[Place](self, log: LogEnd[Place], runs: Sequence[Run]) -> Place: ...
 
 def opaque(payloads: list[bytes], timestamp: int) -> tuple[Proposed, int]:
     """Implement ports.Stamp for a user's state machine: the operations of a batch share one timestamp."""

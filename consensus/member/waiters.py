@@ -4,14 +4,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from consensus.member.timeouts import seconds_of
 from consensus.raft.refusals import Refusal
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import Timeout, WrongLoop
-
-_T = TypeVar("_T")
 
 
 def check_loop(loop: asyncio.AbstractEventLoop) -> None:
@@ -40,7 +38,7 @@ class Ask:
             self._future.set_result(refusal)
 
 
-async def completed(future: asyncio.Future[_T], timeout: float | None, maybe_applied: bool) -> _T:
+async def completed[T](future: asyncio.Future[T], timeout: float | None, maybe_applied: bool) -> T:
     """Wait for the future's result, or raise Timeout. `timeout` must already be validated."""
     if timeout is None:
         return await future

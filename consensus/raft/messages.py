@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import field
 from enum import IntEnum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from consensus.raft.configuration import Config
 from consensus.raft.origin import Founders
@@ -41,24 +41,20 @@ class Run:
         return range_ + {Kind.DATA: "", Kind.NO_OP: " no-op", Kind.CONFIG: f" config {self.config}"}[self.kind]
 
 
-_Place = TypeVar("_Place")
-_Place_co = TypeVar("_Place_co", covariant=True)
-
-
-class LogEnd(Protocol[_Place_co]):
+class LogEnd[Place](Protocol):
     """The tail of a log, as a payload sees it. Both methods return the log's token for the append."""
 
-    def append_payloads(self, run: Run, payloads: list[bytes], timestamp: int) -> _Place_co:
+    def append_payloads(self, run: Run, payloads: list[bytes], timestamp: int) -> Place:
         """Append one state machine operation for each payload, all with this timestamp."""
 
-    def append_entries(self, first: int, entries: bytes) -> _Place_co:
+    def append_entries(self, first: int, entries: bytes) -> Place:
         """Append an encoded LogEntryBatchPB, replacing the log's operations from `first` on."""
 
 
 class Payload(Protocol):
     """The bytes of operations for the log."""
 
-    def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place:
+    def write_to[Place](self, log: LogEnd[Place], runs: Sequence[Run]) -> Place:
         """Append the operations of `runs` in one call. Any others in this payload are already in the log."""
 
 

@@ -6,12 +6,10 @@ message of twelve fields takes 1.9 us instead of 0.3. A replicated batch creates
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TypeVar, dataclass_transform
-
-_T = TypeVar("_T")
+from typing import dataclass_transform
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def value(cls: type[_T]) -> type[_T]:
+def value[T](cls: type[T]) -> type[T]:
     """Decorates a class of annotated fields. Equal values have equal hashes."""
     return dataclass(slots=True, unsafe_hash=True)(cls)

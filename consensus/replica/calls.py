@@ -12,7 +12,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.member.failures import PeerFailures
 from consensus.member.member import Member
@@ -68,7 +68,6 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files import kinds
 from kudu_storage.wal.log import Log
 
-_T = TypeVar("_T")
 # A transfer without a timeout fails after this many election timeouts.
 GIVEN_UP_AFTER: Final = 10
 
@@ -223,12 +222,12 @@ class ReplicaCalls(ReplicaBase):
     async def _read_index(self, timeout: Duration | None) -> int:
         return await self._require_running().read_barrier(seconds_of(timeout))
 
-    async def _query(self, payload: bytes, timeout: Duration | None, keep: Callable[[Any], _T]) -> tuple[int, _T]:
+    async def _query[T](self, payload: bytes, timeout: Duration | None, keep: Callable[[Any], T]) -> tuple[int, T]:
         """Return the read index, and what `keep` makes of the result or Failure. Raises the replica's errors.
 
         A follower's state is usually ahead of the agreement. So the query runs first, and its result waits.
         """
-        async def run(index: int, deadline_s: float) -> tuple[int, _T]:
+        async def run(index: int, deadline_s: float) -> tuple[int, T]:
             self._require_running()
             applier = self._applier
             await applier.between_operations()
@@ -265,8 +264,8 @@ class ReplicaCalls(ReplicaBase):
             raise
         return index
 
-    async def _read_anywhere(self, timeout: Duration | None, failure: str, read: Callable[[int, float], Awaitable[_T]]
-                             ) -> _T:
+    async def _read_anywhere[T](self, timeout: Duration | None, failure: str,
+                                read: Callable[[int, float], Awaitable[T]]) -> T:
         """Call `read` with a read index and the deadline, and again if a leader's snapshot replaces the state."""
         seconds, deadline_s = seconds_of(timeout), _deadline_of(timeout)
         while True:

@@ -21,7 +21,7 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.member.admin import Admin
 from consensus.member.clock import LoopClock, SystemRandom
@@ -104,7 +104,6 @@ from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.options import check_scrub
 
 _log = logging.getLogger(__name__)
-_T = TypeVar("_T")
 # Kudu's defaults, except for a timeout that replaces a hung leader within 1.5 s. A leader that exits is noticed at
 # once.
 TIMING: Final = Timing(election_timeout_us=1300 * MS, commit_delay_us=2 * MS)
@@ -780,7 +779,7 @@ class RaftReplica(ReplicaCalls):
             done.set_result(None)
         self._run(member)
 
-    async def _once_there_is_space(self, work: Callable[[], _T]) -> _T:
+    async def _once_there_is_space[T](self, work: Callable[[], T]) -> T:
         while True:
             try:
                 return await in_thread(work)

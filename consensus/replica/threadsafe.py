@@ -9,7 +9,7 @@ import asyncio
 import concurrent.futures
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from consensus.member.timeouts import seconds_of
 from consensus.replica.changes import ConfigPlan
@@ -20,7 +20,6 @@ from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
 if TYPE_CHECKING:
     from consensus.replica.status import Transferred
 
-_T = TypeVar("_T")
 TIMEOUT_S: Final = 10.0
 # Extra time for the loop to report its own timeout, before the calling thread gives up on it.
 SLACK_S: Final = 0.25
@@ -108,7 +107,7 @@ class ThreadsafeCalls:
         """Close the replica."""
         self.run(self._replica.close, timeout)
 
-    def run(self, call: Callable[[], Coroutine[Any, Any, _T]], timeout: Duration | None = TIMEOUT_S) -> _T:
+    def run[T](self, call: Callable[[], Coroutine[Any, Any, T]], timeout: Duration | None = TIMEOUT_S) -> T:
         """Run a coroutine function in the replica's loop, and return its result."""
         until = None if (seconds := seconds_of(timeout)) is None else time.monotonic() + seconds + SLACK_S
         loop = self._loop()

@@ -9,13 +9,12 @@ The leader encodes operations once. In each form they pass to a log or a request
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from consensus.raft.messages import LogEnd, Run
 from kudu_storage._native.messages.consensus_ops import ops_field, split_request
 from kudu_storage._native.wal.operations import look
 
-_Place = TypeVar("_Place")
 _ALL: Final = 1 << 62
 
 
@@ -29,7 +28,7 @@ class LogBatches:
     def __init__(self, parts: Sequence[Any]) -> None:
         self.parts = parts
 
-    def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place:
+    def write_to[Place](self, log: LogEnd[Place], runs: Sequence[Run]) -> Place:
         return _write(self.parts, log, runs)
 
     def as_request(self, runs: Sequence[Run]) -> tuple[bytes, ...]:
@@ -45,7 +44,7 @@ class PreparedOperations:
     def __init__(self, pieces: tuple[bytes, ...]) -> None:
         self.pieces = pieces
 
-    def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place:
+    def write_to[Place](self, log: LogEnd[Place], runs: Sequence[Run]) -> Place:
         """Append the operations for a peer in this process, which needs them in the log's format."""
         return _write((split_request(b"".join(self.pieces))[1],), log, runs)
 
@@ -62,7 +61,7 @@ class Operations(NamedTuple):
     first: int
     last: int
 
-    def write_to(self, log: LogEnd[_Place], runs: Sequence[Run]) -> _Place:
+    def write_to[Place](self, log: LogEnd[Place], runs: Sequence[Run]) -> Place:
         if self.first == runs[0].first and self.last == runs[-1].last:
             return log.append_entries(self.first, self.body)
         return _write((self.body,), log, runs)
@@ -71,7 +70,7 @@ class Operations(NamedTuple):
         return (ops_field((self.body,), runs[0].first, runs[-1].last),)
 
 
-def _write(parts: Sequence[Any], log: LogEnd[_Place], runs: Sequence[Run]) -> _Place:
+def _write[Place](parts: Sequence[Any], log: LogEnd[Place], runs: Sequence[Run]) -> Place:
     """Append the operations of `runs` as one batch, without a copy if they make up exactly one bytes object."""
     first, last = runs[0].first, runs[-1].last
     pieces = []

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Message
@@ -20,7 +20,7 @@ from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import Peer
 
 # A peer's connection is up, or its process is gone. From the loop; must not block.
-OnConnection: TypeAlias = Callable[[str, bool], None]
+type OnConnection = Callable[[str, bool], None]
 
 
 class Deliver(Protocol):

@@ -9,7 +9,7 @@ May not touch: files.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from consensus.transport import admin
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
@@ -27,7 +27,7 @@ from kudu_storage.rpc.services import LATER, Answer, CallRefused, Handler, Later
 SERVICE: Final = "kudu.consensus.ConsensusService"
 _update_response_pb = pb.ConsensusResponsePB
 _vote_response_pb = pb.VoteResponsePB
-_AdminMethod: TypeAlias = Callable[[Any, Any, ReplicaAdmin, Route], Awaitable[None]]
+type _AdminMethod = Callable[[Any, Any, ReplicaAdmin, Route], Awaitable[None]]
 
 
 class ConsensusService:

@@ -20,12 +20,12 @@ import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, Unsupported
 
-Value: TypeAlias = bool | int | float | str
+type Value = bool | int | float | str
 REDACTED: Final = "<redacted>"
 IGNORED: Final = "is not a flag of this server and is ignored"
 FILE_BYTES_MAX: Final = 1 * MIB

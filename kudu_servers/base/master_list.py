@@ -1,14 +1,14 @@
 """The masters of a cluster, as a master or a tablet server names them in a heartbeat or its response. Pure."""
 from __future__ import annotations
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from consensus.transport.extras import bytes_of, put_bytes
 from kudu_storage.protos import pb
 
 _CLUSTER_ID_FIELD: Final = 2040     # bytes; empty while the master has no catalog
 _ADDRESS_FIELD: Final = 2041        # repeated bytes, each "host:port"
-_Message: TypeAlias = "pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB"
+type _Message = pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB
 
 
 class MasterList(NamedTuple):

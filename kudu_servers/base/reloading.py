@@ -14,7 +14,7 @@ import logging
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
@@ -23,12 +23,11 @@ from kudu_storage.former_names import logger_name
 
 _INTERVAL_S: Final = 1.0
 _RETRY_INTERVALS_MAX: Final = 60
-_Loaded = TypeVar("_Loaded")
-_Versions: TypeAlias = list[tuple[int, ...] | None]
+type _Versions = list[tuple[int, ...] | None]
 _log = logging.getLogger(logger_name(__name__))
 
 
-class Watch(Generic[_Loaded]):
+class Watch[Loaded]:
     """Files that are loaded together.
 
     Attributes:
@@ -36,8 +35,8 @@ class Watch(Generic[_Loaded]):
         failure: Why the last reload failed, or None if it succeeded.
     """
 
-    def __init__(self, name: str, paths: Iterable[str | os.PathLike[str]], load: Callable[[], _Loaded],
-                 apply: Callable[[_Loaded], None] | None) -> None:
+    def __init__(self, name: str, paths: Iterable[str | os.PathLike[str]], load: Callable[[], Loaded],
+                 apply: Callable[[Loaded], None] | None) -> None:
         self.name, self.paths = name, [os.fspath(path) for path in paths]
         self.failure: str | None = None
         self._load, self._apply = load, apply
@@ -80,7 +79,7 @@ class Watch(Generic[_Loaded]):
         self._adopt(value)
         _log.info("reloaded %s from %s", self.name, ", ".join(self.paths))
 
-    def _adopt(self, value: _Loaded) -> None:
+    def _adopt(self, value: Loaded) -> None:
         if self._apply is not None:
             self._apply(value)
         self.value, self.failure, self._retry_intervals = value, None, 0
@@ -105,8 +104,8 @@ class Reloader:
         self._interval_s = interval_s
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def watch(self, name: str, paths: Iterable[str | os.PathLike[str]], load: Callable[[], _Loaded],
-                    apply: Callable[[_Loaded], None] | None = None) -> Watch[_Loaded]:
+    async def watch[Loaded](self, name: str, paths: Iterable[str | os.PathLike[str]], load: Callable[[], Loaded],
+                            apply: Callable[[Loaded], None] | None = None) -> Watch[Loaded]:
         """Load files now, and again whenever one of them changes. Raises whatever the first load raises.
 
         Args:

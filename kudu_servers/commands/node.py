@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from kudu_servers.node.group import Group
     from kudu_servers.node.settings import Settings
 
-_T = TypeVar("_T")
 _directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, resolve_path=True))
 
 
@@ -166,12 +165,12 @@ def _stored_settings(directory: str) -> Settings:
     return Settings.from_json(arguments)
 
 
-def _with_group(directory: str, work: Callable[[Group], Awaitable[_T]]) -> _T:
+def _with_group[T](directory: str, work: Callable[[Group], Awaitable[T]]) -> T:
     import asyncio
 
     from kudu_servers.node.group import Group
 
-    async def connected() -> _T:
+    async def connected() -> T:
         async with Group(directory, _stored_settings(directory)) as group:
             return await work(group)
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from kudu_servers.base.flags import text_of
 from kudu_servers.local.engines import GivenFlags, arguments_of, find_engine
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.client import Client
     from kudu_storage.client.open_table import OpenTable
 
-_Result = TypeVar("_Result")
 _STOP_S: Final = 20.0       # from SIGTERM to SIGKILL
 _LOG_TAIL_BYTES: Final = 2000
 
@@ -329,7 +328,7 @@ class LocalCluster:
             if server.kind == "tserver":
                 await probe.opened(server)
 
-    def _until(self, question: Callable[[Probe], Awaitable[_Result]]) -> _Result:
+    def _until[Result](self, question: Callable[[Probe], Awaitable[Result]]) -> Result:
         from kudu_servers.local.probes import Probe, until
 
         def check() -> None:

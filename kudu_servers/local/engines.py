@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_servers.base.flags import text_of
 from kudu_servers.local.layout import LocalServer
@@ -16,7 +16,7 @@ from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.space import ONE_PERCENT, disk_space
 
-GivenFlags: TypeAlias = Mapping[str, object] | Iterable[str]
+type GivenFlags = Mapping[str, object] | Iterable[str]
 _KINDS: Final = ("master", "tserver")
 _OF_ALL: Final = ("--time_source=system_unsync",)     # servers of one machine need no NTP; ksck wants it alike on all
 _RESERVE_BYTES_MAX: Final = 64 * MIB

@@ -79,7 +79,7 @@ class Clusters:
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_fixture_setup(self, fixturedef: pytest.FixtureDef[Any],
-                             request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+                             request: pytest.FixtureRequest) -> Generator[None, Any]:
         before = self._faults()
         yield
         if fixturedef.scope != "function" and (made := self._faults() - before):
@@ -101,7 +101,7 @@ class Clusters:
             item.addfinalizer(self._undo_stray_faults)
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_makereport(self) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self) -> Generator[None, Any]:
         report = (yield).get_result()
         if report.failed:
             report.sections += [(f"Captured log of {server.name} ({server.address})", text)

@@ -29,7 +29,8 @@ class Issuer:
     def token(self, account: str, subject: str, *, is_valid: bool) -> str:
         """Return a JWT. An invalid one is signed with another key."""
         claims = {"iss": f"auth0/{account}", "sub": subject, "exp": int(time.time()) + _LIFETIME_S}
-        return jwt.encode(claims, self._key if is_valid else _new_key(), _ALGORITHM, {"kid": _KEY_ID})
+        key = jwt.Key.load(self._key if is_valid else _new_key(), _ALGORITHM)
+        return jwt.encode(claims, key, _ALGORITHM, {"kid": _KEY_ID})
 
     def close(self) -> None:
         self._key_set.close()

@@ -5,7 +5,7 @@ import asyncio
 import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
@@ -20,7 +20,6 @@ from kudu_storage.common.majority import majority_size
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, Timeout
 from kudu_storage.protos import enum_name
 
-_Result = TypeVar("_Result")
 CATALOG_TABLET: Final = "0" * 32
 _MASTER: Final = "kudu.master.MasterService"
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.005, 0.1
@@ -94,7 +93,7 @@ class Probe:
         raise Pending(f"tablet {tablet_id} has no leader that a majority follows")
 
 
-async def _of(server: LocalServer, call: Awaitable[_Result]) -> _Result:
+async def _of[Result](server: LocalServer, call: Awaitable[Result]) -> Result:
     try:
         return await call
     except KuduNotAuthorized as error:
@@ -104,10 +103,10 @@ async def _of(server: LocalServer, call: Awaitable[_Result]) -> _Result:
         raise Pending(f"{server.name}: {error}") from error
 
 
-def until(question: Callable[[Probe], Awaitable[_Result]], new_probe: Callable[[], Probe], check: Callable[[], None],
-          timeout_s: float) -> _Result:
+def until[Result](question: Callable[[Probe], Awaitable[Result]], new_probe: Callable[[], Probe],
+                  check: Callable[[], None], timeout_s: float) -> Result:
     """Repeat `question` until it does not raise Pending. `check` raises if waiting is pointless. Raises Timeout."""
-    async def ask() -> _Result:
+    async def ask() -> Result:
         probe, clock = new_probe(), asyncio.get_running_loop().time
         began = clock()
         try:

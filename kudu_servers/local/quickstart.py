@@ -17,7 +17,7 @@ _CITIES: Final = ("Oslo", "Rome", "Lima", "Pune")
 _ROW_COUNT: Final = 20_000
 
 
-def steps(engine: str) -> Generator[str, None, None]:
+def steps(engine: str) -> Generator[str]:
     """Run the steps, and yield a description after each."""
     with LocalCluster(3, engine=engine) as cluster, cluster.connect() as client:
         yield f"started a master and 3 tablet servers at {cluster.master_addresses}"

@@ -5,7 +5,7 @@ import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass, fields
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.raft.progress import Health
 from consensus.transport.addresses import split_address
@@ -20,7 +20,6 @@ from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.services import Service
 
 _SERVICE: Final = "kudu_storage.NodeService"
-_Value = TypeVar("_Value", "Replica", "Description")
 
 
 @dataclass(frozen=True)
@@ -122,6 +121,6 @@ async def describe_all(servers: Servers, addresses: Iterable[str], timeout_s: fl
     return dict(zip(asked, await asyncio.gather(*map(describe, asked)), strict=True))
 
 
-def _made(cls: type[_Value], values: Mapping[str, Any]) -> _Value:
+def _made[Value: (Replica, Description)](cls: type[Value], values: Mapping[str, Any]) -> Value:
     """A later release may say more."""
     return cls(**{one.name: values[one.name] for one in fields(cls)})

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
 from kudu_servers.node.group import Group
@@ -45,7 +45,6 @@ from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.comparison import check_same, check_version_column, wanted_schema
 from kudu_storage.schema.schema import Schema
 
-_T = TypeVar("_T")
 _CHANGE_S: Final = 600.0
 _ATTEMPT_S_MIN, _ATTEMPT_S_MAX = 1.0, 20.0
 _PATH_RULE: Final = "a node's path must be that of a directory"
@@ -254,10 +253,10 @@ class Node:
         """
         self._run(lambda group: group.remove(name, seconds(timeout)))
 
-    def _run(self, work: Callable[[Group], Awaitable[_T]]) -> _T:
+    def _run[T](self, work: Callable[[Group], Awaitable[T]]) -> T:
         return self.client.run(self._with_group(work))
 
-    async def _with_group(self, work: Callable[[Group], Awaitable[_T]]) -> _T:
+    async def _with_group[T](self, work: Callable[[Group], Awaitable[T]]) -> T:
         self._home.join()
         async with Group(self._home.directory, self._home.settings, self._home.join) as group:
             return await work(group)

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_servers.pages import metrics
 from kudu_servers.pages.kudu_metrics.definitions import Definition
@@ -14,7 +14,7 @@ from kudu_servers.pages.site import Query, Row, paced
 from kudu_storage.errors import InvalidArgument
 
 # Yields a server's entities. It may leave out those that the query's parameter `names` does not ask for.
-Measure: TypeAlias = Callable[[Query], Iterable[Entity | KuduEntity]]
+type Measure = Callable[[Query], Iterable[Entity | KuduEntity]]
 _TRUE: Final = ("1", "t", "true", "y", "yes")
 _OWN_LEVEL: Final = "info"
 

@@ -18,20 +18,18 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from kudu_servers.base.flags import REDACTED
 from kudu_servers.base.server import ServerBase
 from kudu_storage.errors import InvalidArgument, Timeout
 
-Row: TypeAlias = dict[str, Any]
-Query: TypeAlias = Mapping[str, str]
-Sections: TypeAlias = dict[str, Row | list[Row]]
+type Row = dict[str, Any]
+type Query = Mapping[str, str]
+type Sections = dict[str, Row | list[Row]]
 LOOP_TIMEOUT_S: Final = 10.0      # how long a page waits for the loop
 _SLICE_S: Final = 0.0005
 _DEFERRED_THRESHOLD: Final = 100_000
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,15 +54,15 @@ class Site:
     def __init__(self, kind: str, base: ServerBase) -> None:
         self.kind, self.base = kind, base
 
-    def ask(self, question: Callable[[], _Result]) -> _Result:
+    def ask[Result](self, question: Callable[[], Result]) -> Result:
         """Call `question` in the server's loop, and return its result. Raises Timeout if the server hangs or has
         stopped."""
-        async def on_loop() -> _Result:
+        async def on_loop() -> Result:
             return question()
 
         return self.wait_for(on_loop)
 
-    def wait_for(self, question: Callable[[], Coroutine[Any, Any, _Result]]) -> _Result:
+    def wait_for[Result](self, question: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Like ask(), for a coroutine function."""
         if self.base.is_closed or self.base.loop.is_closed():
             raise Timeout("the server has stopped")
@@ -77,7 +75,8 @@ class Site:
             raise Timeout(f"the server's event loop has not responded for {LOOP_TIMEOUT_S:g} s",
                           advice="the /stacks page, which shows what the event loop is running") from None
 
-    def ask_each(self, items: Callable[[], Iterable[_Item]], question: Callable[[_Item], _Result]) -> list[_Result]:
+    def ask_each[Item, Result](self, items: Callable[[], Iterable[Item]],
+                               question: Callable[[Item], Result]) -> list[Result]:
         """Call `question` for each item, in the loop and in time slices. An item may be gone by the time it is visited.
         """
         left, results = iter(self.ask(lambda: list(items()))), []
@@ -94,7 +93,7 @@ class Site:
         return bool(self.base.flags["redact"] == "all")
 
 
-def _for_a_slice(items: Iterator[_Item], question: Callable[[_Item], _Result]) -> list[_Result]:
+def _for_a_slice[Item, Result](items: Iterator[Item], question: Callable[[Item], Result]) -> list[Result]:
     results, until = [], time.monotonic() + _SLICE_S
     for item in items:
         results.append(question(item))
@@ -103,7 +102,7 @@ def _for_a_slice(items: Iterator[_Item], question: Callable[[_Item], _Result]) -
     return results
 
 
-def paced(items: Iterable[_Item]) -> Iterator[_Item]:
+def paced[Item](items: Iterable[Item]) -> Iterator[Item]:
     """Yield the items, pausing after each time slice to release the GIL (P3). The caller's time counts too."""
     until = time.monotonic() + _SLICE_S
     for item in items:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -19,8 +19,8 @@ from kudu_storage.common.limits import KIB
 from kudu_storage.errors import AuthenticationRefused, BadFormat
 from kudu_storage.rpc.negotiation import Identity
 
-Key: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
-_Extensions: TypeAlias = list[tuple[x509.ExtensionType, bool]]      # and whether it is critical
+type Key = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
+type _Extensions = list[tuple[x509.ExtensionType, bool]]      # and whether it is critical
 REQUEST_BYTES_MAX: Final = 16 * KIB
 CA_NAME: Final = "kudu-ipki-ca"
 LIFE_S_MAX: Final = 5000 * 365 * 86_400     # the dates of X.509 end with the year 9999

@@ -40,7 +40,7 @@ class JwtVerifier:
             key = next((key for key in self._keys if key.key_id == key_id), None)
             if key is None:
                 raise jwt.InvalidTokenError("the JWKS has no key with the token's key ID")
-            claims = jwt.decode(token, key.key, [key.algorithm_name], {"verify_aud": False, "require": ["sub"]})
+            claims = jwt.decode(token, key, [key.algorithm_name], {"verify_aud": False, "require": ["sub"]})
             return str(claims["sub"].encode().decode())     # JSON can contain unpaired surrogates
         except jwt.InvalidSignatureError:       # in Kudu's words, which its clients' tests look for
             raise AuthenticationRefused("JWT verification failed: failed to verify signature: VerifyFinal failed",

@@ -19,7 +19,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from kudu_servers.tablet_copy.ports import Target
 from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
@@ -43,14 +43,12 @@ from kudu_storage.rpc.certificate_files import Tls, check_tls
 from kudu_storage.rpc.options import ConnectionOptions
 
 _log = logging.getLogger(logger_name(__name__))
-_T = TypeVar("_T")
 
 
 class _CanClose(Protocol):
     def close(self) -> None: ...
 
 
-_Closable = TypeVar("_Closable", bound=_CanClose)
 # How much of an existing file is compared: the footer of a CFile or segment, and the bytes before it.
 _END_BYTES: Final = 4096
 
@@ -173,11 +171,11 @@ class DiskThread:
         """Let the thread exit once all queued calls are done."""
         self._executor.shutdown(wait=False)
 
-    async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    async def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         return await in_thread(function, *arguments, executor=self._executor)
 
     @asynccontextmanager
-    async def opened(self, function: Callable[[], _Closable]) -> AsyncIterator[_Closable]:
+    async def opened[Closable: _CanClose](self, function: Callable[[], Closable]) -> AsyncIterator[Closable]:
         """Yield the result of `function` and close it afterwards, even if cancelled meanwhile, since it holds directory
         locks."""
         opening = self._executor.submit(function)
@@ -191,7 +189,7 @@ class DiskThread:
         self._executor.submit(function)
 
 
-def _close_opened(opening: Future[_Closable]) -> None:
+def _close_opened[Closable: _CanClose](opening: Future[Closable]) -> None:
     if opening.exception() is None:
         opening.result().close()
 

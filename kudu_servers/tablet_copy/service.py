@@ -18,7 +18,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_servers.tablet_copy.ports import Held, Source
 from kudu_servers.tablet_copy.wire import (
@@ -46,7 +46,6 @@ from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Service, parse_message
 
 _log = logging.getLogger(logger_name(__name__))
-_T = TypeVar("_T")
 # A larger superblock is fetched in pieces by clients that can, so that no message holds up the others.
 _SUPERBLOCK_BYTES: Final = PIECE_BYTES_MAX
 

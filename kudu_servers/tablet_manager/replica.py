@@ -19,7 +19,7 @@ from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.raft.inputs import LimitAppends, Quiesce
 from consensus.raft.status import Status
@@ -49,7 +49,6 @@ _ALLOWANCE_BYTES: Final = MIB
 _ACTIONS: Final = {"opening tablet": "open a replica", "creating tablet": "create a replica",
                    "deleting tablet": "delete a replica", "copying tablet": "replace a replica by a tablet copy"}
 _log = logging.getLogger(logger_name(__name__))
-_T = TypeVar("_T")
 
 
 class State(IntEnum):
@@ -96,7 +95,7 @@ class Host:
         """Tell a running replica whether a disk is down to its reserve."""
         tablet.member.driver.feed(LimitAppends(None if self.shared.space_shortage is None else _ALLOWANCE_BYTES))
 
-    async def in_executor(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    async def in_executor[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Run a function in a dedicated executor, so that votes in the loop's own do not wait behind a bootstrap."""
         return await in_thread(function, *arguments, executor=self.executor)
 

@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage.admin.health import (
     TIME_SOURCE,
@@ -34,8 +34,6 @@ from kudu_storage.protos import enum_name, pb
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 BRIEF_START_WAIT_S: Final = 10.0        # for commands that need only the tablets that can have rows
 _TRANSACTIONS: Final = "kudu_system.kudu_transactions"
 _NO_STATE: Final = 1            # kudu.master.TServerStatePB
@@ -122,9 +120,9 @@ class _Asking:
         self._turns = asyncio.Semaphore(settings.at_once)
         self._has_more_tablets = False
 
-    async def each(self, items: Iterable[_Item], ask: Callable[[_Item], Awaitable[_Result]]) -> list[_Result]:
+    async def each[Item, Result](self, items: Iterable[Item], ask: Callable[[Item], Awaitable[Result]]) -> list[Result]:
         """Return the results in the order of the items. Raises the first error after all have finished."""
-        async def one(item: _Item) -> _Result:
+        async def one(item: Item) -> Result:
             async with self._turns:
                 return await ask(item)
 
@@ -252,7 +250,7 @@ class _Asking:
         return await started_tablets_of(masters, table_id, Deadline(timeout_s), is_soft_deleted=is_soft_deleted)
 
 
-async def _within(what: str, asked: Awaitable[_Result]) -> _Result:
+async def _within[Result](what: str, asked: Awaitable[Result]) -> Result:
     try:
         return await asked
     except ClusterError as error:

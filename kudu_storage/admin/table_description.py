@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage.admin.json_values import cells_of, read_json, value_of, word_of
 from kudu_storage.client.cluster import statuses
@@ -21,7 +21,6 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.user_types import TYPES
 
-_Value = TypeVar("_Value")
 # Listed in the order of the numbers that stand for them in JSON.
 ENCODINGS: Final = {"AUTO_ENCODING": "auto", "PLAIN_ENCODING": "plain", "PREFIX_ENCODING": "prefix", "RLE": "rle",
                      "DICT_ENCODING": "dict", "BIT_SHUFFLE": "bitshuffle"}
@@ -106,7 +105,7 @@ class _Object:
             raise self.wrong(name, value, "true or false")
         return value
 
-    def choice(self, name: str, known: Mapping[str, _Value]) -> _Value | None:
+    def choice[Value](self, name: str, known: Mapping[str, Value]) -> Value | None:
         """Take an enum field, given by its case-insensitive name or by its number."""
         value = self._left.pop(name, None)
         if value is None:
@@ -124,11 +123,11 @@ class _Object:
                 raise self.wrong(name, value, "a string")
         return found
 
-    def one(self, name: str, read: Callable[[_Object], _Value]) -> _Value | None:
+    def one[Value](self, name: str, read: Callable[[_Object], Value]) -> Value | None:
         value = self._left.pop(name, None)
         return None if value is None else self._read(value, self.at(name), read)
 
-    def many(self, name: str, read: Callable[[_Object], _Value]) -> list[_Value]:
+    def many[Value](self, name: str, read: Callable[[_Object], Value]) -> list[Value]:
         return [self._read(value, f"{self.at(name)}[{i}]", read) for i, value in enumerate(self._list(name))]
 
     def texts_by_name(self, name: str) -> dict[str, str]:
@@ -144,7 +143,7 @@ class _Object:
         return value
 
     @staticmethod
-    def _read(value: Any, place: str, read: Callable[[_Object], _Value]) -> _Value:
+    def _read[Value](value: Any, place: str, read: Callable[[_Object], Value]) -> Value:
         inner = _Object(value, place)
         found = read(inner)
         inner.require_no_more()

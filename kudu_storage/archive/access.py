@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import TypeAlias, cast
+from typing import cast
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.archive.stored.files import Repository
@@ -21,9 +21,9 @@ from kudu_storage.fs.files.layout import LOG_INSTANCE
 from kudu_storage.fs.files.server_keys import DirectoryKey, offered, unlock
 from kudu_storage.wal.log_key import store_log_key
 
-AnyPath: TypeAlias = str | os.PathLike[str]
-Age: TypeAlias = float | str | timedelta
-Key: TypeAlias = bytes | KeyProvider | None     # The commands pass a provider, which may be a KMS.
+type AnyPath = str | os.PathLike[str]
+type Age = float | str | timedelta
+type Key = bytes | KeyProvider | None     # The commands pass a provider, which may be a KMS.
 
 
 def age_seconds(age: Age | None, what: str) -> float | None:

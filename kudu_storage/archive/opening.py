@@ -20,7 +20,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
@@ -56,11 +56,10 @@ from kudu_storage.wal.way_out import command
 
 _log = get_logger(__name__)
 _POLL_S: Final = 0.02
-_Store = TypeVar("_Store", bound=Closable)
 
 
-def open_restored(open_store: Callable[[], _Store], roots: ServerRoots, location: str, key: bytes | None,
-                  timeout_s: float | None) -> _Store:
+def open_restored[Store: Closable](open_store: Callable[[], Store], roots: ServerRoots, location: str,
+                                   key: bytes | None, timeout_s: float | None) -> Store:
     """Restore a directory if it is missing, open it, and make it the service (N1 to N3). Raises as restore()."""
     root, deadline, since = roots.wal_root, time.monotonic() + (math.inf if timeout_s is None else timeout_s), 0
 

@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.background.deferred_logging import get_logger
@@ -29,22 +29,21 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
 _log = get_logger(__name__)
-_T = TypeVar("_T")
 # Threads start on demand, and a replica has only a few jobs at a time, so no job waits for another one.
 _THREADS_MAX: Final = 1024
 CLOSING_PATIENCE_S: Final = 1.0     # for another process, before closing drops the writes that wait for it
 _executors: weakref.WeakValueDictionary[AbstractEventLoop, Executor] = weakref.WeakValueDictionary()
 
 
-def in_thread(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
-              loop: AbstractEventLoop | None = None) -> Future[_T]:
+def in_thread[T](function: Callable[..., T], *arguments: Any, executor: Executor | None = None,
+                 loop: AbstractEventLoop | None = None) -> Future[T]:
     """Start the function in a thread, with the caller's context variables. `loop` defaults to the running one."""
     loop = loop or running_loop()
     return loop.run_in_executor(executor or _executors.get(loop), contextvars.copy_context().run, _call, function,
                                 arguments, loop)
 
 
-def in_thread_anyway(function: Callable[[], _T], *, executor: Executor, loop: AbstractEventLoop) -> Future[_T]:
+def in_thread_anyway[T](function: Callable[[], T], *, executor: Executor, loop: AbstractEventLoop) -> Future[T]:
     """Like `in_thread()`, but the function begins even if the future is cancelled. It is cheaper than a shield."""
     def run() -> None:
         try:
@@ -66,14 +65,14 @@ def in_thread_anyway(function: Callable[[], _T], *, executor: Executor, loop: Ab
             future.set_exception(RuntimeError(repr(error)) if isinstance(error, StopIteration) else error)
 
     outcome: list[Any] = []
-    waiting: list[Future[_T]] = [loop.create_future()]
+    waiting: list[Future[T]] = [loop.create_future()]
     executor.submit(contextvars.copy_context().run, run)
     return waiting[0]
 
 
-def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None,
-                 is_given_up: Callable[[], bool] | None = None,
-                 start: Callable[..., Future[Any]] = in_thread) -> Future[_T]:
+def withdrawable[T](function: Callable[..., T], *arguments: Any, executor: Executor | None = None,
+                    is_given_up: Callable[[], bool] | None = None,
+                    start: Callable[..., Future[Any]] = in_thread) -> Future[T]:
     """Like `in_thread()`, but the function's waits end once no task can get its result (common/time_limits.py).
 
     Args:
@@ -85,18 +84,18 @@ def withdrawable(function: Callable[..., _T], *arguments: Any, executor: Executo
     def is_unwanted() -> bool:
         return (is_given_up or is_cancelled)() or loop.is_closed() or (not loop.is_running() and main_has_ended())
 
-    def run() -> _T:
+    def run() -> T:
         with given_up_when(is_unwanted):
             return function(*arguments)
 
     loop = running_loop()
-    reference: weakref.ref[Future[_T]] | None = None        # The future's error refers to the thread's frames.
+    reference: weakref.ref[Future[T]] | None = None        # The future's error refers to the thread's frames.
     future = start(run, executor=executor, loop=loop)
     reference = weakref.ref(future)
     return future
 
 
-def wrap_future(future: concurrent.futures.Future[_T]) -> Future[_T]:
+def wrap_future[T](future: concurrent.futures.Future[T]) -> Future[T]:
     """Like `asyncio.wrap_future()`, but also for a future that a greenlet of the loop's own thread completes."""
     import asyncio
 
@@ -106,7 +105,7 @@ def wrap_future(future: concurrent.futures.Future[_T]) -> Future[_T]:
     return wrapped
 
 
-async def to_the_end(function: Callable[..., _T], *arguments: Any, executor: Executor | None = None) -> _T:
+async def to_the_end[T](function: Callable[..., T], *arguments: Any, executor: Executor | None = None) -> T:
     """Like `in_thread()`, but a cancellation takes effect only once the function has ended."""
     return await _ended(in_thread(function, *arguments, executor=executor), lambda: None)
 
@@ -124,7 +123,7 @@ async def close_in_thread(close: Callable[[], object], *, executor: Executor | N
                               is_given_up=lambda: time.monotonic() >= until + CLOSING_PATIENCE_S), give_up)
 
 
-async def _ended(running: Future[_T], when_cancelled: Callable[[], None]) -> _T:
+async def _ended[T](running: Future[T], when_cancelled: Callable[[], None]) -> T:
     import asyncio
 
     from kudu_storage.background.tasks import shielded
@@ -168,7 +167,7 @@ def _wake_from_greenlet(loop: AbstractEventLoop) -> None:
             loop.call_soon_threadsafe(lambda: None)
 
 
-def _call(function: Callable[..., _T], arguments: tuple[Any, ...], loop: AbstractEventLoop) -> _T:
+def _call[T](function: Callable[..., T], arguments: tuple[Any, ...], loop: AbstractEventLoop) -> T:
     try:
         return function(*arguments)
     except StopIteration as error:      # A future refuses this exception, and would never be done.

@@ -11,12 +11,11 @@ from asyncio import AbstractEventLoop
 from collections import deque
 from collections.abc import Callable
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 # The minimum applies even with few CPUs, because a thread may wait for the disk during a key lookup.
 _THREADS_MIN: Final = 4
 _START_RETRY_S: Final = 0.1
-_Result = TypeVar("_Result")
 
 
 class LoopPool:
@@ -34,7 +33,7 @@ class LoopPool:
         self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         loop.add_reader(self._fd, self._notify)
 
-    def submit(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+    def submit[Result](self, work: Callable[[], Result], done: Callable[[Result | BaseException], None]) -> None:
         """Run `work` in a thread, then call `done` from the loop with its result or exception."""
         self._in_flight += 1
         self._add_thread_if_needed()

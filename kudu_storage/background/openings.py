@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from kudu_storage._native.base.step_lock import StepEvent
 from kudu_storage.background.blocking import withdrawable
@@ -24,12 +24,11 @@ class Closable(Protocol):
     def close(self) -> None: ...
 
 
-_T = TypeVar("_T", bound=Closable)
 _cancelled: dict[StepEvent, str] = {}       # the directory of each cancelled opening, by the event of its end
 after_fork_in_child(_cancelled.clear)
 
 
-async def open_in_thread(path: object, open_it: Callable[[], _T]) -> _T:
+async def open_in_thread[T: Closable](path: object, open_it: Callable[[], T]) -> T:
     """It has a thread of its own, and so never waits for a program's jobs."""
     from concurrent.futures import ThreadPoolExecutor
 
@@ -44,7 +43,7 @@ async def open_in_thread(path: object, open_it: Callable[[], _T]) -> _T:
 
     running_loop()
     await Pacer().pause()       # An opening whose task has just been cancelled learns of that first.
-    opened: list[_T] = []
+    opened: list[T] = []
     thread, ended = ThreadPoolExecutor(1, "kudu-storage open"), StepEvent()
     try:
         await withdrawable(lambda: opened.append(open_it()), executor=thread)

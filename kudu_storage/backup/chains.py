@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import Enum, auto
-from typing import Final, TypeVar
+from typing import Final
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.encryption import NO_KEYS, BackupKey, Keys
@@ -38,7 +38,6 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.object_stores.paths import Location, RemotePath
 
-_Parsed = TypeVar("_Parsed")
 _JSON_BYTES_MAX: Final = 256 * MIB      # a tablet takes some 300 bytes
 Backups = dict[int, Location]           # the directories of a table's backups, by the time at which they end
 _log = logging.getLogger(__name__)
@@ -353,7 +352,7 @@ def _require_listed(path: Location, parts: list[Location], manifest: Manifest) -
     _require_sum(path / layout.METADATA, manifest.files[layout.METADATA])
 
 
-def _parse(path: Location, decode: Callable[[bytes], _Parsed]) -> _Parsed:
+def _parse[Parsed](path: Location, decode: Callable[[bytes], Parsed]) -> Parsed:
     if path.stat().st_size > _JSON_BYTES_MAX:
         raise CorruptionError(f"the file is larger than {_JSON_BYTES_MAX} bytes", path=str(path))
     try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 import os
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeAlias
 
 from kudu_storage.backup.encryption import BackupKey
 from kudu_storage.backup.manifest import FileSum, Summer
@@ -93,7 +92,7 @@ class EncryptingSink(_PythonSink):
         return self._sink.sum()
 
 
-Sink: TypeAlias = FileSink | UploadSink | EncryptingSink
+type Sink = FileSink | UploadSink | EncryptingSink
 
 
 def sink_at(path: Location, key: BackupKey | None) -> Sink:

@@ -14,7 +14,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.backup import layout
@@ -68,7 +68,7 @@ class LocalStaging:
         shutil.rmtree(self._parent, ignore_errors=True)
 
 
-Staging: TypeAlias = LocalStaging | RemoteStaging
+type Staging = LocalStaging | RemoteStaging
 
 
 @contextmanager

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from kudu_storage._native.applying.decisions import cell_value
 from kudu_storage.changes.checkpoints import Bounds, Checkpoint
@@ -114,4 +114,5 @@ class RangeAdded(_Range):
         return self._partitions.dimensions_at(self.encoded[0])
 
 
-Event: TypeAlias = Upserted | Deleted | SchemaChanged | RangeDropped | RangeAdded | Checkpoint
+# Not a `type` statement, because isinstance() does not accept those.
+Event = Upserted | Deleted | SchemaChanged | RangeDropped | RangeAdded | Checkpoint

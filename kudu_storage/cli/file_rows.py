@@ -5,7 +5,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from kudu_storage.row_files.trial import TrialTarget
     from kudu_storage.schema.schema import Schema
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 _TAB: Final = "\t"
 _SEPARATORS: Final = {"tab": _TAB, "\\t": _TAB, "space": " "}
 
@@ -58,7 +57,7 @@ _OPTIONS: Final = (
 )
 
 
-def with_read_options(command: _Command) -> _Command:
+def with_read_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that describe a file's format. Pass their values to read_options()."""
     for option in reversed(_OPTIONS):
         command = option(command)

@@ -4,14 +4,13 @@ from __future__ import annotations
 import functools
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
 if TYPE_CHECKING:
     from kudu_storage.fs.files.key_providers import KeyProvider, WrappedKey
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 _PROVIDER: Final = "kudu_storage.key_provider"      # in the context's `meta`
 _KMS_KEY_NAME: Final = "kudu_cluster_key"
 _OPTIONS: Final[dict[str, dict[str, Any]]] = {
@@ -24,9 +23,9 @@ _OPTIONS: Final[dict[str, dict[str, Any]]] = {
 }
 
 
-def provider_options(prefix: str, adjective: str) -> Callable[[_Command], _Command]:
+def provider_options[Command: Callable[..., Any]](prefix: str, adjective: str) -> Callable[[Command], Command]:
     """Return a decorator that adds the options which take_provider() reads."""
-    def decorate(command: _Command) -> _Command:
+    def decorate(command: Command) -> Command:
         for name, settings in reversed(_OPTIONS.items()):
             command = click.option(f"--{prefix}{name}", f"--{prefix}{name}".replace("_", "-"),
                                    **{**settings, "help": settings["help"].format(adjective)})(command)
@@ -51,7 +50,7 @@ def take_provider(arguments: dict[str, Any], prefix: str = "") -> KeyProvider | 
     return KeyOptions(**values).provider() or DefaultProvider()
 
 
-def with_keys(command: _Command) -> _Command:
+def with_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the key options, and let the command read the directories that their key unlocks."""
     @functools.wraps(command)
     def run(*, encrypt_data_at_rest: bool, instance_file: str | None = None, **arguments: Any) -> Any:
@@ -67,17 +66,17 @@ def with_keys(command: _Command) -> _Command:
 
     flag = click.option("--encrypt_data_at_rest", "--encrypt-data-at-rest", is_flag=True,
                         help="Use encryption at rest. The options below imply it.")
-    return cast("_Command", flag(provider_options("", "cluster")(run)))
+    return cast("Command", flag(provider_options("", "cluster")(run)))
 
 
-def with_file_keys(command: _Command) -> _Command:
+def with_file_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Like with_keys(), for a command that also reads files which were taken out of their directories."""
     return click.option("--instance_file", "--instance-file", type=click.Path(exists=True, dir_okay=False),
                         help="Instance file with the server key, for encrypted files that were moved out of their "
                              "server's directories.")(with_keys(command))
 
 
-def with_old_keys(command: _Command) -> _Command:
+def with_old_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the option for keys that were rotated, which the command gets as `old_keys`."""
     def read(_context: click.Context, _option: click.Parameter, paths: tuple[str, ...]) -> list[bytes]:
         if not paths:

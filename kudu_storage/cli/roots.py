@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,16 +12,14 @@ from kudu_storage.cli.units import Seconds
 if TYPE_CHECKING:
     from kudu_storage.fs.roots import ServerRoots
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
-
-def with_roots(command: _Command) -> _Command:
+def with_roots[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options and the argument that say where the server's directories are."""
     return with_root_flags(click.argument("directory", metavar="[DIR]", required=False,
                                           type=click.Path(exists=True, file_okay=False))(command))
 
 
-def with_root_flags(command: _Command) -> _Command:
+def with_root_flags[Command: Callable[..., Any]](command: Command) -> Command:
     """Add only the options, without the DIR argument."""
     for decorate in (
         with_keys,
@@ -36,7 +34,7 @@ def with_root_flags(command: _Command) -> _Command:
     return command
 
 
-def with_history_age(command: _Command) -> _Command:
+def with_history_age[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the option for the server's history retention, named after the server's own flag."""
     return click.option("--tablet_history_max_age_sec", "--tablet-history-max-age-sec", "history_seconds",
                         type=Seconds(-1, (1 << 31) - 1), metavar="SECONDS",

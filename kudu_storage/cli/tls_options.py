@@ -2,14 +2,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 if TYPE_CHECKING:
     from kudu_storage.rpc.certificate_files import Tls
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 TLS_OPTIONS: Final = {
     "tls_certificate": ("FILE", "Certificate to present, for servers with mutual TLS."),
     "tls_key": ("FILE", "Private key of that certificate."),
@@ -17,7 +16,7 @@ TLS_OPTIONS: Final = {
     "tls_members": ("NAMES", "Comma-separated names in the members' certificates, which may have wildcards.")}
 
 
-def with_tls(command: _Command) -> _Command:
+def with_tls[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options to a command or its function, which passes its arguments to take_tls()."""
     options = [click.option(f"--{name}", f"--{name.replace('_', '-')}", metavar=metavar, help=text,
                             envvar=f"KUDU_STORAGE_{name.upper()}") for name, (metavar, text) in TLS_OPTIONS.items()]

@@ -15,7 +15,7 @@ import datetime
 import functools
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.columns.block import ColumnBlock
@@ -60,7 +60,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.change_stream import AsyncChangeStream
     from kudu_storage.table.protocols import AsyncTableProtocol
 
-_Batch = TypeVar("_Batch")
 _closing: set[asyncio.Task[None]] = set()
 
 
@@ -258,7 +257,7 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
     Each loop, and each method that reads rows, is a scan of its own.
     """
 
-    def _batches(self, made_of: Callable[[ColumnBlock], _Batch], *, counts: bool = False) -> Batches[_Batch]:
+    def _batches[Batch](self, made_of: Callable[[ColumnBlock], Batch], *, counts: bool = False) -> Batches[Batch]:
         self._scan = self._new_scan(self.table.client.cluster, counts=counts)
         return Batches(self._scan, made_of, ScanProgress() if counts else self._new_progress())
 
@@ -370,14 +369,14 @@ class ScanTokenBuilder(BaseScanTokenBuilder[Table]):
         return await self._tokens(ScanToken)
 
 
-class Batches(Generic[_Batch]):
+class Batches[Batch]:
     """An iterator over the batches of a scan.
 
     It is not a generator, because a cancelled generator has ended: a caller that retries after a timeout would mistake
     that for the end of the rows. Here the retry gets the next batch.
     """
 
-    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], _Batch], progress: ScanProgress) -> None:
+    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], Batch], progress: ScanProgress) -> None:
         self._scan, self._made_of, self._progress = scan, made_of, progress
         self._loop = asyncio.get_running_loop()
         self._is_over = False
@@ -386,7 +385,7 @@ class Batches(Generic[_Batch]):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> _Batch:
+    async def __anext__(self) -> Batch:
         _require_loop(self._loop)
         if self._pacer.is_due():
             await self._pacer.pause()

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from kudu_storage._native.rows.arrow_rows import ArrowRows
 from kudu_storage._native.rows.request import RowBatch
@@ -32,7 +32,6 @@ from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.write_queue import WriteQueue
 
-_Result = TypeVar("_Result")
 BATCH_BYTES: Final = WRITE_BYTES_MAX
 IN_FLIGHT_MAX: Final = 3
 
@@ -42,8 +41,8 @@ class Connected(Protocol):
 
     @property
     def cluster(self) -> Cluster: ...
-    def run(self, work: Coroutine[Any, Any, _Result]) -> _Result: ...
-    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]: ...
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result: ...
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]: ...
 
 
 class _Stream:

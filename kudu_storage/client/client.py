@@ -12,7 +12,7 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
@@ -55,7 +55,6 @@ from kudu_storage.table.predicates import Predicate
 if TYPE_CHECKING:
     from kudu_storage.query.connection import Database, SqlConnection
 
-_Result = TypeVar("_Result")
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"
@@ -133,24 +132,24 @@ class Client(BaseClient):
         """Whether the exit of the interpreter has closed the client for good. Finalizers may still call it then."""
         return self._loop.is_closed
 
-    def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Run a coroutine on the client's event loop and return its result. For internal use."""
         _ = self.cluster
         return self._loop.run(work)
 
-    def _run_direct(self, call: DirectCall[_Result]) -> _Result:
+    def _run_direct[Result](self, call: DirectCall[Result]) -> Result:
         """Like run(), for an operation that usually takes one RPC."""
         _ = self.cluster
         return self._loop.run_direct(call)
 
-    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
         """Start a coroutine on the client's event loop without waiting for it. For internal use."""
         _ = self.cluster
         return self._loop.start(work)
 
-    def _admin(self, act: Callable[[Deadline], Awaitable[_Result]]) -> _Result:
+    def _admin[Result](self, act: Callable[[Deadline], Awaitable[Result]]) -> Result:
         """Run `act` with the timeout for admin operations, and return its result."""
-        async def timed() -> _Result:
+        async def timed() -> Result:
             return await act(self._deadline())
 
         return self.run(timed())
@@ -364,7 +363,7 @@ class Client(BaseClient):
                              dry_run=dry_run, check_first=check_first)
 
 
-async def _called(function: Callable[[], _Result]) -> _Result:
+async def _called[Result](function: Callable[[], Result]) -> Result:
     return function()
 
 

@@ -18,7 +18,7 @@ import datetime
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
@@ -59,18 +59,16 @@ if TYPE_CHECKING:
     from kudu_storage.client.table import Table
     from kudu_storage.table.protocols import ScannerProtocol
 
-_Table = TypeVar("_Table", bound=OpenTable)
-_Item = TypeVar("_Item")
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
 SELECTIONS: Final = {"leader": LEADER_ONLY, "closest": CLOSEST_REPLICA, "first": FIRST_REPLICA}
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
-class ScanSettings(Generic[_Table]):
+class ScanSettings[TableT: OpenTable]:
     """The settings shared by scanners and scan token builders. Each setter returns this object."""
 
-    def __init__(self, table: _Table) -> None:
+    def __init__(self, table: TableT) -> None:
         self.table = table
         self._spec = ScanSpec(table.info.client_schema)
 
@@ -178,10 +176,10 @@ class ScanSettings(Generic[_Table]):
 
 
 @unlisted("table")
-class BaseScanner(ScanSettings[_Table]):
+class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
     """What the synchronous and the asyncio scanner share. `spec` and `tablets` come from a scan token."""
 
-    def __init__(self, table: _Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
+    def __init__(self, table: TableT, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
         super().__init__(table)
         if spec is not None:
             self._spec = spec
@@ -422,9 +420,9 @@ class Scanner(BaseScanner["Table"], ScanReads):
         """Return all remaining rows as a list of tuples."""
         return [] if self._is_drained else self._read_all(ColumnBlock.to_tuples)
 
-    def _read_all(self, items_of: Callable[[ColumnBlock], list[_Item]]) -> list[_Item]:
+    def _read_all[Item](self, items_of: Callable[[ColumnBlock], list[Item]]) -> list[Item]:
         """Read the remaining rows. After a failure the caller has none of them, so the position stays."""
-        items: list[_Item] = []
+        items: list[Item] = []
         scan_pass = self._claim()
         if isinstance(scan_pass.scan, MergedScan):
             self._failed_at = self._read_from = scan_pass.scan.position(scan_pass.unread_count)

@@ -23,7 +23,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
 from kudu_storage.background.tasks import start_task
@@ -32,22 +32,21 @@ from kudu_storage.errors import CalledWithin, RpcError
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.event_loop import EventLoop
 
-_Result = TypeVar("_Result")
 # Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
-_Condition: TypeAlias = Callable[[], bool]
+type _Condition = Callable[[], bool]
 _PAUSE_S: Final = 0.002     # After such a pause, a server may have closed its connection (L6).
 
 
-class _Job(Generic[_Result]):
+class _Job[Result]:
     """Work that a caller waits for."""
 
     __slots__ = ("_error", "_has_ended", "_notify", "_result", "_task", "_work", "is_submitted")
-    _result: _Result
+    _result: Result
 
-    def __init__(self, work: Coroutine[Any, Any, _Result] | None, notify: Callable[[], None]) -> None:
+    def __init__(self, work: Coroutine[Any, Any, Result] | None, notify: Callable[[], None]) -> None:
         self._work, self._notify = work, notify
         self.is_submitted = self._has_ended = False
-        self._task: asyncio.Task[_Result] | None = None
+        self._task: asyncio.Task[Result] | None = None
         self._error: BaseException | None = None
 
     def begin(self, loop: EventLoop) -> None:
@@ -68,7 +67,7 @@ class _Job(Generic[_Result]):
     def is_done(self) -> bool:
         return self._has_ended
 
-    def result(self) -> _Result:
+    def result(self) -> Result:
         if self._error is None:
             return self._result
         try:
@@ -76,7 +75,7 @@ class _Job(Generic[_Result]):
         finally:
             self._error = None      # its traceback refers to this object
 
-    def _ended(self, task: asyncio.Task[_Result]) -> None:
+    def _ended(self, task: asyncio.Task[Result]) -> None:
         """The task is freed here, on the loop: asyncio's weak set would swallow a Ctrl-C that came meanwhile."""
         try:
             self._result = task.result()
@@ -110,12 +109,12 @@ class _DirectJobs:
             job.start_task()
 
 
-class _DirectJob(_Job[_Result]):
+class _DirectJob[Result](_Job[Result]):
     """A direct call. It gets a task only if its first attempt does not complete it soon."""
 
     __slots__ = ("_call", "_direct", "_unsent")
 
-    def __init__(self, call: DirectCall[_Result], direct: _DirectJobs, notify: Callable[[], None]) -> None:
+    def __init__(self, call: DirectCall[Result], direct: _DirectJobs, notify: Callable[[], None]) -> None:
         super().__init__(None, notify)
         self._call, self._direct = call, direct
         self._unsent: asyncio.TimerHandle | None = None
@@ -200,15 +199,15 @@ class SharedLoop:
     def is_closed(self) -> bool:
         return self._closed
 
-    def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Run a coroutine and return its result. Raises CalledWithin in a finalizer that the loop itself is running."""
         return self._run(_Job(work, self._notify))
 
-    def run_direct(self, call: DirectCall[_Result]) -> _Result:
+    def run_direct[Result](self, call: DirectCall[Result]) -> Result:
         """Like run(), for an operation that usually takes one RPC."""
         return self._run(_DirectJob(call, self._direct, self._notify))
 
-    def _run(self, job: _Job[_Result]) -> _Result:
+    def _run[Result](self, job: _Job[Result]) -> Result:
         try:
             with uninterrupted:
                 self._submit(job)
@@ -219,7 +218,7 @@ class SharedLoop:
             raise
         return job.result()
 
-    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
         """Start a coroutine without waiting. If no thread can be started, as at exit, later calls of run() drive it."""
         with uninterrupted:
             self._releases_sockets = False

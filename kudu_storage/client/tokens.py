@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -33,15 +33,13 @@ if TYPE_CHECKING:
     from kudu_storage.client.settings import ClientSettings
     from kudu_storage.client.table import Table
 
-_Table = TypeVar("_Table", bound="Table | aio.Table")
-_Token = TypeVar("_Token")
 _LEADER, _FOLLOWER = 1, 0           # kudu.consensus.RaftPeerPB.Role
 
 
-class BaseScanToken(Generic[_Table]):
+class BaseScanToken[TableT: Table | aio.Table]:
     """What the scan tokens of both clients share."""
 
-    def __init__(self, table: _Table, tablet: Tablet, spec: ScanSpec) -> None:
+    def __init__(self, table: TableT, tablet: Tablet, spec: ScanSpec) -> None:
         self._table, self._tablet, self._spec = table, tablet, spec
         self._propagated_timestamp = table.client.cluster.latest_timestamp
 
@@ -98,7 +96,7 @@ class ReceivedScanToken(ScanToken):
 
 
 @unlisted("table")
-class BaseScanTokenBuilder(ScanSettings[_Table]):
+class BaseScanTokenBuilder[TableT: Table | aio.Table](ScanSettings[TableT]):
     """What the scan token builders of both clients share."""
 
     def set_timeout_millis(self, millis: int) -> Self:
@@ -112,7 +110,7 @@ class BaseScanTokenBuilder(ScanSettings[_Table]):
         """Read only rows whose primary key is less than `bound`."""
         return self._upper_bound(bound)
 
-    async def _tokens(self, kind: Callable[[_Table, Tablet, ScanSpec], _Token]) -> list[_Token]:
+    async def _tokens[Token](self, kind: Callable[[TableT, Tablet, ScanSpec], Token]) -> list[Token]:
         deadline = Deadline(self._spec.timeout_s)
         tablets, spec = await self._tablets(deadline), self._spec
         if spec.read_mode == AT_SNAPSHOT and spec.snapshot is None and tablets:

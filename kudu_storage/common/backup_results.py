@@ -4,12 +4,12 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from kudu_storage.common.hybrid_time import to_datetime
 from kudu_storage.common.opid import OpId
 
-Phase: TypeAlias = Literal["copying", "verifying"]
+type Phase = Literal["copying", "verifying"]
 
 
 class BackupProgress(NamedTuple):
@@ -26,7 +26,7 @@ class BackupProgress(NamedTuple):
     total_bytes: int
 
 
-Progress: TypeAlias = Callable[[BackupProgress], object]
+type Progress = Callable[[BackupProgress], object]
 
 
 @dataclass(frozen=True, slots=True)

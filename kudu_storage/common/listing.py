@@ -8,17 +8,14 @@ from __future__ import annotations
 
 from abc import ABCMeta
 from collections.abc import Callable, Iterable
-from typing import TypeVar
-
-_Class = TypeVar("_Class", bound=type)
 
 
-def unlisted(*names: str) -> Callable[[_Class], _Class]:
+def unlisted[Class: type](*names: str) -> Callable[[Class], Class]:
     """Return a class decorator that leaves these names out of dir() of its instances and those of its subclasses.
 
     An extension type cannot be decorated. It defines `_unlisted`, and a `__dir__` that calls listed_names().
     """
-    def decorate(cls: _Class) -> _Class:
+    def decorate(cls: Class) -> Class:
         for attribute, value in (("_unlisted", names), ("__dir__", listed_names)):
             setattr(cls, attribute, value)
         return cls

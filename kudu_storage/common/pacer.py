@@ -24,7 +24,7 @@ class Pacer:
         return time.monotonic() >= self._due_at
 
     @types.coroutine
-    def pause(self) -> Generator[None, None, None]:
+    def pause(self) -> Generator[None]:
         """Yield to the event loop once, as `asyncio.sleep(0)` does."""
         yield
         self._due_at = time.monotonic() + _TIME_SLICE_S

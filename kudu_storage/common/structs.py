@@ -9,15 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import MISSING, FrozenInstanceError, dataclass, field, fields
 from reprlib import recursive_repr
-from typing import Any, NoReturn, TypeVar, dataclass_transform
-
-_T = TypeVar("_T")
+from typing import Any, NoReturn, dataclass_transform
 
 
 @dataclass_transform(field_specifiers=(field,))
-def struct(*, frozen: bool = False, eq: bool = True) -> Callable[[type[_T]], type[_T]]:
+def struct[T](*, frozen: bool = False, eq: bool = True) -> Callable[[type[T]], type[T]]:
     """Like `dataclass(slots=True)`, without keyword-only fields, `InitVar` and `field(hash=)`."""
-    def decorate(cls: type[_T]) -> type[_T]:
+    def decorate(cls: type[T]) -> type[T]:
         cls.__doc__ = cls.__doc__ or cls.__name__       # dataclass() would compute a signature for it, which is slow.
         cls = dataclass(init=False, repr=False, eq=False, slots=True)(cls)
         methods: dict[str, object] = {"__init__": _deferred(cls, "__init__", _init_source), "__repr__": _repr}

@@ -12,13 +12,12 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage.background.blocking import in_thread_anyway, withdrawable
 from kudu_storage.common import time_limits
 from kudu_storage.errors import WaitTimeout
 
-_T = TypeVar("_T")
 # Threads start on demand. Each event loop has one write at a time, besides those that were given up.
 _WRITERS_MAX: Final = 1024
 
@@ -32,17 +31,17 @@ class Threads:
         # For each write that has begun, the event of its end, whether it is given up, and whether it reads a source.
         self._writes: dict[threading.Event, tuple[Callable[[], bool], Callable[[], bool]]] = {}
 
-    def read(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+    def read[T](self, function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
         return withdrawable(function, *arguments, executor=self._readers)
 
-    async def write(self, function: Callable[[], _T], timeout_s: float | None,
-                    is_given_up: Callable[[], bool] = lambda: False, executor: futures.Executor | None = None,
-                    is_reading: Callable[[], bool] = lambda: False) -> _T:
+    async def write[T](self, function: Callable[[], T], timeout_s: float | None,
+                       is_given_up: Callable[[], bool] = lambda: False, executor: futures.Executor | None = None,
+                       is_reading: Callable[[], bool] = lambda: False) -> T:
         """A cancellation gives the write up too."""
         def is_unwanted() -> bool:
             return is_cancelled or is_given_up()
 
-        def run() -> _T:
+        def run() -> T:
             try:
                 for ended, reads in earlier:
                     _wait_for(ended, reads, timeout_s)

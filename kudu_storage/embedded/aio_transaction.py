@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from functools import partial
-from typing import Any, Final, NoReturn, Self, TypeVar
+from typing import Any, Final, NoReturn, Self
 
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.embedded.aio_threads import Threads
@@ -21,7 +21,6 @@ from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.writes.open_transactions import AsyncBlock
 
-_T = TypeVar("_T")
 _BEGIN_S_MIN: Final = 0.25      # Even without another writer, the thread and the owner need some time.
 
 
@@ -49,7 +48,7 @@ class AsyncTransaction:
         """Return the row with this primary key as the transaction's writes leave it, or None."""
         return await self._call(self._transaction.get, key)
 
-    async def get_object(self, cls: type[_T], key: Any) -> _T | None:
+    async def get_object[T](self, cls: type[T], key: Any) -> T | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         return object_of(cls, await self.get(key), self._transaction._backend.identity, self._transaction._schema)
 
@@ -106,8 +105,8 @@ class AsyncTransaction:
         changes.update(detached(dict(changes)))
         return lambda _: changes
 
-    def _write(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
-        def forget(done: asyncio.Future[_T]) -> None:
+    def _write[T](self, method: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+        def forget(done: asyncio.Future[T]) -> None:
             if not done.cancelled():
                 self._writes.discard(done)
 
@@ -115,7 +114,7 @@ class AsyncTransaction:
         writing.add_done_callback(forget)
         return writing
 
-    def _call(self, method: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+    def _call[T](self, method: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
         if not self._is_open:
             raise InvalidArgument("a transaction can be used only inside its block",
                                   advice="async with tablet.transaction() as t:")

@@ -6,7 +6,7 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 # Looking up an enum's member for each row is slow.
 _INSERT: Final = RowOp.INSERT
 _UPSERT: Final = RowOp.UPSERT
-_T = TypeVar("_T")
 
 
 class Transaction(GuardedBlock):
@@ -63,7 +62,7 @@ class Transaction(GuardedBlock):
         with self._lock:
             return self._open().get(key)
 
-    def get_object(self, cls: type[_T], key: Any) -> _T | None:
+    def get_object[T](self, cls: type[T], key: Any) -> T | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         return object_of(cls, self.get(key), self._backend.identity, self._schema)
 

@@ -71,6 +71,6 @@ def parse_key(data: bytes, source: str) -> bytes:
 def from_base64(text: str) -> bytes:
     """Decode the standard or the URL-safe alphabet, with or without padding. Raises ValueError.
 
-    Since Python 3.15, `urlsafe_b64decode()` warns that it is going to discard "+" and "/".
+    `urlsafe_b64decode()` warns that it is going to discard "+" and "/".
     """
     return base64.b64decode((text + "==").replace("-", "+").replace("_", "/"))

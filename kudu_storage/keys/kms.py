@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import SplitResult, quote, urlsplit
 
 from kudu_storage.common.limits import KIB
@@ -22,7 +22,6 @@ from kudu_storage.rpc.negotiation.keytab import Keytab, kerberos_package, kerber
 _TIMEOUT_S: Final = 30
 _RESPONSE_BYTES_MAX: Final = 64 * KIB
 _SPNEGO: Final = "1.3.6.1.5.5.2"
-_T = TypeVar("_T")
 
 
 class KmsProvider:
@@ -48,7 +47,7 @@ class KmsProvider:
         body = json.dumps({"name": self._key_name, "iv": _encode(wrapped.iv), "material": _encode(wrapped.material)})
         return self._call("decrypt", path, body, lambda key: _decode_key(key["material"]))
 
-    def _call(self, action: str, path: str, body: str | None, parse: Callable[[Any], _T]) -> _T:
+    def _call[T](self, action: str, path: str, body: str | None, parse: Callable[[Any], T]) -> T:
         failures = []
         for url in self._urls:
             try:

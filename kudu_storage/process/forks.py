@@ -5,9 +5,7 @@ import _thread
 import os
 import threading
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
-_T = TypeVar("_T")
 _hooks: list[Callable[[], None]] = []
 _pid = os.getpid()
 _noticing = _thread.RLock()
@@ -31,22 +29,22 @@ def notice_fork() -> None:
                 _run_hooks()
 
 
-class PerProcess(Generic[_T]):
+class PerProcess[T]:
     """A value of which each process creates its own at the first use, such as a lock that a fork may have copied held.
 
     A child keeps its parent's value, because finalizing that could wait for threads that the child does not have.
     Threads that race may each create one, but all get the same.
     """
 
-    def __init__(self, create: Callable[[], _T]) -> None:
+    def __init__(self, create: Callable[[], T]) -> None:
         self._create = create
-        self._values: dict[int, _T] = {}
+        self._values: dict[int, T] = {}
 
-    def get(self) -> _T:
+    def get(self) -> T:
         pid = os.getpid()
         return self._values[pid] if pid in self._values else self._values.setdefault(pid, self._create())
 
-    def inherited(self) -> list[_T]:
+    def inherited(self) -> list[T]:
         """Return the values of this process's ancestors."""
         return [value for pid, value in list(self._values.items()) if pid != os.getpid()]
 

@@ -10,12 +10,10 @@ import _thread
 import contextlib
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 from kudu_storage.process.forks import PerProcess, after_fork_in_child
 from kudu_storage.process.weak_members import WeakMembers
 
-_Socket = TypeVar("_Socket", bound=_socket.socket)
 _sockets: PerProcess[WeakMembers[_socket.socket]] = PerProcess(WeakMembers)
 _forking = PerProcess(_thread.RLock)        # No thread forks between the creation of a socket and its entry.
 
@@ -25,7 +23,7 @@ def keep_from_children(sock: _socket.socket) -> None:
     _sockets.get().add(sock)
 
 
-def own_socket(create: Callable[[], _Socket]) -> _Socket:
+def own_socket[Socket: _socket.socket](create: Callable[[], Socket]) -> Socket:
     """Create a socket that is kept from children, even from one that another thread forks meanwhile."""
     with _forking.get():
         keep_from_children(made := create())

@@ -4,9 +4,9 @@ X1  Nothing is closed or abandoned until all of the program's `atexit` functions
     registered. They may still write and flush.
 X2  Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
     finalizers remove still exist.
-X3  A forked worker of `multiprocessing` runs none of its parent's `atexit` functions, and its own only since Python
-    3.13. Its sessions end, and its logs are flushed, after those and after its last thread. A child of Celery's pool
-    does not even wait for threads; both are flushed at its last signal.
+X3  A forked worker of `multiprocessing` runs its own `atexit` functions, and none of its parent's. Its sessions end,
+    and its logs are flushed, after those and after its last thread. A child of Celery's pool does not even wait for
+    threads; both are flushed at its last signal.
 X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
     because they may use objects that are newer than themselves.
 """
@@ -106,7 +106,7 @@ class _WorkerExit:
     """Stands in for `os._exit()` in a worker (X3). For any other caller than `multiprocessing`, it exits at once.
 
     That call is the only step which every forked worker takes. Whether the hooks of `threading` and `atexit` run, and
-    in which order, depends on Python's version and on the thread that has forked.
+    in which order, depends on the thread that has forked.
     """
 
     _CALLERS = ("multiprocessing.popen_fork", "_launch"), ("multiprocessing.forkserver", "main")

@@ -7,23 +7,20 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterator
-from typing import Generic, TypeVar
-
-_T = TypeVar("_T")
 
 
-class WeakMembers(Generic[_T]):
+class WeakMembers[T]:
     """A thread-safe weak set. Members are hashed by identity."""
 
     def __init__(self) -> None:
-        self._references: set[weakref.ref[_T]] = set()
+        self._references: set[weakref.ref[T]] = set()
 
-    def add(self, member: _T) -> None:
+    def add(self, member: T) -> None:
         self._references.add(weakref.ref(member, self._references.discard))
 
-    def discard(self, member: _T) -> None:
+    def discard(self, member: T) -> None:
         self._references.discard(weakref.ref(member))
 
-    def __iter__(self) -> Iterator[_T]:
+    def __iter__(self) -> Iterator[T]:
         """Iterate over the members that are alive now. Others may be added or removed meanwhile."""
         return iter([member for reference in self._references.copy() if (member := reference()) is not None])

@@ -5,7 +5,7 @@ A name counts only if it leaves no doubt. The columns that views, files, CTEs an
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kudu_storage.query.sql_text import fold
 from kudu_storage.query.sql_text.columns import column_names
@@ -13,9 +13,9 @@ from kudu_storage.query.syntax import Node, Query
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Returns the schema for the parts of a table's name, or None if the table is not Kudu's.
-SchemaFinder: TypeAlias = Callable[[tuple[str, ...]], Schema | None]
+type SchemaFinder = Callable[[tuple[str, ...]], Schema | None]
 # Columns by their folded names, with and without a qualifier. None stands for a column of unknown type.
-_Scope: TypeAlias = Mapping[tuple[str, ...], ColumnSchema | None]
+type _Scope = Mapping[tuple[str, ...], ColumnSchema | None]
 
 _ANY_NAME: Final = "*"      # In a scope, it stands for the columns whose names are unknown.
 # Each operator as it reads from the left, and from the right.

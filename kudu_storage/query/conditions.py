@@ -15,7 +15,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.keys import prefix_end
@@ -60,7 +60,7 @@ class Not:
     part: Condition
 
 
-Condition: TypeAlias = Test | And | Or | Not | None
+type Condition = Test | And | Or | Not | None
 
 
 class PushedDown(NamedTuple):

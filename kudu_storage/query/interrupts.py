@@ -13,13 +13,12 @@ import select
 import signal
 import threading
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage.process.forks import PerProcess
 
 # DuckDB gets this long to notice the signal itself. Interrupts then repeat, because a query that begins clears them.
 _INTERVAL_S: Final = 0.1
-_Result = TypeVar("_Result")
 
 
 class _Watcher:
@@ -55,7 +54,7 @@ class _Watcher:
 _watcher = PerProcess(_Watcher)
 
 
-def interruptible(function: Callable[[], _Result], connection: Any) -> _Result:
+def interruptible[Result](function: Callable[[], Result], connection: Any) -> Result:
     """Return what the function returns. Ctrl-C interrupts the DuckDB connection meanwhile, if it is to raise at all."""
     if threading.current_thread() is not threading.main_thread() or not _raises(signal.getsignal(signal.SIGINT)):
         return function()

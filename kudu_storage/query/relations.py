@@ -9,13 +9,13 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from kudu_storage.process.extras import import_duckdb
 
 # It gets the relation, the method's name, all arguments in order, and a function that makes the call.
-Interceptor: TypeAlias = Callable[[Any, str, Sequence[Any], Callable[[], Any]], Any]
+type Interceptor = Callable[[Any, str, Sequence[Any], Callable[[], Any]], Any]
 
 _SPECIAL_METHODS: Final = frozenset({
     "__arrow_c_stream__", "__getattr__", "__getitem__", "__len__", "__reduce_ex__", "__repr__", "__str__"})

@@ -12,7 +12,7 @@ import datetime
 import re
 from collections.abc import Callable, Iterator
 from decimal import ROUND_CEILING, ROUND_FLOOR, ROUND_HALF_UP, Context, Decimal
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.comparisons import Comparison, SchemaFinder, compared_in, comparisons_in
@@ -42,7 +42,7 @@ _TIME_TYPE: Final = re.compile(r"datetime|timestamp(tz|_us| with(out)? time zone
 # The functions whose result is the same without the nanoseconds of an argument.
 _COARSE_FUNCTIONS: Final = frozenset({"date_trunc", "datetrunc", "time_bucket", "year", "month", "day", "hour"})
 # By the byte offset of a literal or a placeholder: its length, and a template in which {} stands for it.
-_Edits: TypeAlias = dict[int, tuple[int, str]]
+type _Edits = dict[int, tuple[int, str]]
 
 
 def may_be_rounded(statement: SqlStatement, parameters: Parameters) -> bool:

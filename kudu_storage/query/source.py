@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.columns.block import ColumnBlock
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from kudu_storage.table.trial import TrialTarget
 
 # Writes an Arrow stream to a table with the named row operation, and reports the rejected rows.
-Sink: TypeAlias = Callable[[Any, str], WriteReport]
+type Sink = Callable[[Any, str], WriteReport]
 
 
 @dataclass(slots=True)

@@ -8,13 +8,13 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kudu_storage.query.sql_text import fold
 
-Node: TypeAlias = dict[str, Any]
+type Node = dict[str, Any]
 # The values of placeholders, by their name or number.
-Parameters: TypeAlias = Mapping[str, object]
+type Parameters = Mapping[str, object]
 
 _ALWAYS_KNOWN: Final = frozenset({"class", "type", "alias", "query_location", "query_location_length"})
 _FUNCTION_FIELDS: Final = frozenset({"function_name", "qualified_name", "arguments", "order_bys", "distinct",

@@ -20,7 +20,6 @@ import logging
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 from kudu_storage.background.blocking import in_daemon_thread
 from kudu_storage.background.tasks import shielded, start_task
@@ -55,7 +54,7 @@ __all__ = ["Call", "ClientConnection", "OnDone", "Reply", "State", "connect"]
 _log = logging.getLogger(__name__)
 
 # From the loop; must not block. An exception it raises goes to the loop's handler.
-OnDone: TypeAlias = Callable[[Reply | RpcError], None]
+type OnDone = Callable[[Reply | RpcError], None]
 
 
 @unlisted("credentials_held", "dialed_address", "error", "on_end", "on_next_call", "on_open",

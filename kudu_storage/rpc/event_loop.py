@@ -28,7 +28,7 @@ class _RunningLoopLock:
     def __init__(self) -> None:
         self._lock = _turn_locks.setdefault(threading.get_native_id(), threading.RLock())
         self._outer: asyncio.AbstractEventLoop | None = None        # the program's own running loop
-        self._outer_task: asyncio.Task[Any] | None = None           # Since Python 3.14, a thread has one current task.
+        self._outer_task: asyncio.Task[Any] | None = None           # A thread has one current task.
 
     def take(self, loop: asyncio.AbstractEventLoop | None) -> None:
         """The caller holds the lock afterwards, even if this raises because its greenlet was killed or timed out."""

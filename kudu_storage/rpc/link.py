@@ -1,8 +1,8 @@
 """The byte stream under a connection: a non-blocking socket that reads into its owner's memory and writes by sendmsg.
 
-asyncio's transports are not used: before Python 3.12 they concatenate the buffers of `writelines`, and they copy
-whatever the socket does not accept at once. Here a buffer is referenced until the kernel has it, and everything sent in
-one callback or loop iteration leaves in one system call. The system calls are in core/stream.pyx.
+asyncio's transports are not used: nothing can be withdrawn from their buffers, and they do not tell what was sent.
+Here a buffer is referenced until the kernel has it, and everything sent in one callback or loop iteration leaves in one
+system call. The system calls are in core/stream.pyx.
 
 L1  The owner's `lost` is called exactly once, by the event loop and never within `send`, `close` or `abort`.
 L2  Frames are written intact and in the order of `send`. One that is dropped before the kernel sees it is never sent.

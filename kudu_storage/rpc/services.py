@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from google.protobuf.message import DecodeError, Message
 
@@ -39,13 +39,12 @@ from kudu_storage.rpc.negotiation import Identity
 __all__ = ["LATER", "Answer", "CallRefused", "Handler", "Later", "Peer", "Request", "Requests", "Response", "Service",
            "ServiceRegistry", "Steps", "TogetherHandler", "Trace", "only_for", "parse_message", "with_messages"]
 
-_Message = TypeVar("_Message", bound=Message)
-Answer: TypeAlias = Payload | Response
-Handler: TypeAlias = "Callable[[Request], Answer | Later | Awaitable[Answer]]"
-TogetherHandler: TypeAlias = "Callable[[Requests], object]"
+type Answer = Payload | Response
+type Handler = Callable[[Request], Answer | Later | Awaitable[Answer]]
+type TogetherHandler = Callable[[Requests], object]
 # A handler's trace of an RPC (call_log.py): its tablet, and each step with its time by the loop's clock.
-Steps: TypeAlias = list[tuple[str, float]]
-Trace: TypeAlias = tuple[str, Sequence[tuple[str, float]]]
+type Steps = list[tuple[str, float]]
+type Trace = tuple[str, Sequence[tuple[str, float]]]
 
 
 class Peer(Protocol):
@@ -149,7 +148,7 @@ class ServiceRegistry:
         return sorted(self.by_name)
 
 
-def parse_message(request_type: type[_Message], request: Request) -> _Message:
+def parse_message[MessageT: Message](request_type: type[MessageT], request: Request) -> MessageT:
     """Parse the request's message. As in Kudu, one that is corrupt or lacks a required field is rejected."""
     try:
         message = request_type.FromString(request.message)  # type: ignore[arg-type]  # it takes any buffer

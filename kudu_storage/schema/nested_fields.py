@@ -85,7 +85,7 @@ def is_as_stored(kind: FieldType, data: Any, stored: Any) -> bool:
     if kind.form == "dict" and isinstance(data, dict) and isinstance(stored, dict):
         return data.keys() == stored.keys() and all(is_as_stored(kind.parts[1], data[key], stored[key]) for key in data)
     if kind.form in ("list", "tuple") and isinstance(data, list) and isinstance(stored, list):
-        return len(data) == len(stored) and all(map(is_as_stored, _item_types(kind, data), data, stored))
+        return len(data) == len(stored) and all(map(is_as_stored, _item_types(kind, data), data, stored, strict=False))
     return bool(data == stored) if kind.cls is float else json_text(data) == json_text(stored)
 
 

@@ -88,7 +88,7 @@ class RowLayout:
             columns.append(map(self.readers[name], cells) if name in self.readers else cells)
         objects: list[Any] = []
         try:
-            objects.extend(map(self.cls, *columns) if self._is_positional else map(
+            objects.extend(map(self.cls, *columns, strict=True) if self._is_positional else map(
                 self._construct, map(dict, map(zip, repeat(self.positions), zip(*columns, strict=True)))))
         except Exception as error:
             if key is None:

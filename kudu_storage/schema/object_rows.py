@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Sequence, Set
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
@@ -24,11 +24,9 @@ from kudu_storage.schema.round_trips import (
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
 
-_Object = TypeVar("_Object")
 
-
-def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]], source: Source | None
-               ) -> list[_Object]:
+def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
+                       source: Source | None) -> list[Object]:
     """Return an object for each row, which it remembers if it has a source. Raises as `RowLayout.objects()` does."""
     layout = layout_of(cls, names)
     objects = layout.objects(rows, () if source is None else source.key)

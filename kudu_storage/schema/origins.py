@@ -145,9 +145,9 @@ def remember(objects: list[Any], rows: Iterable[tuple[Any, ...]], layout: RowLay
         json_names = {field.name for field in layout.fields.values() if field.type.is_json}
         held = (map(id, _values(objects, name)) if name in json_names else _values(objects, name)
                 for name in layout.watched)
-        rows = map(tuple.__add__, rows, zip(*held, strict=True))
+        rows = map(tuple.__add__, rows, zip(*held, strict=True), strict=True)
     if layout.nested:
-        rows = map(tuple.__add__, rows, zip(map(nested_json, objects)))
+        rows = map(tuple.__add__, rows, zip(map(nested_json, objects)), strict=True)
     _run(map(setattr, holders, repeat("reading"), repeat((layout, source))))
     _run(map(setattr, holders, repeat("row"), rows))
     # A dataclass finds a constant default in its class too. So an instance has it again only if it is assigned.

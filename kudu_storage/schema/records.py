@@ -15,7 +15,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
 from functools import cache
 from types import NoneType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
@@ -35,7 +35,7 @@ class Model(Protocol):
     def model_fields_set(self) -> set[str]: ...
 
 
-Record: TypeAlias = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | None
+type Record = Mapping[Any, Any] | Sequence[Any] | Dataclass | Model | None
 _SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, Decimal, datetime.date, datetime.datetime})
 
 

@@ -10,7 +10,7 @@ import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from kudu_storage.common.caller_warnings import warn_caller
@@ -24,7 +24,7 @@ from kudu_storage.schema.plain_values import is_nan, plain_value
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
 
-Written: TypeAlias = "list[tuple[Field, ColumnSchema, Any]]"      # fields with their columns and stored values
+type Written = list[tuple[Field, ColumnSchema, Any]]      # fields with their columns and stored values
 _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
 
 
@@ -129,7 +129,7 @@ def _is_same(kind: FieldType, given: Any, found: Any) -> bool:
                        for one in fields_of(kind.cls))
         case "list" | "tuple" if isinstance(given, Sequence) and isinstance(found, Sequence):
             parts = kind.parts * len(given) if kind.form == "list" else kind.parts
-            return len(given) == len(found) and all(map(_is_same, parts, given, found))
+            return len(given) == len(found) and all(map(_is_same, parts, given, found, strict=False))
         case "list":
             return len(given) == len(found) and set(given) == set(found)
         case "dict" if isinstance(found, Mapping) and kind.cls is not OrderedDict:

@@ -13,7 +13,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from typing import Any, Final, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.containers import copied_containers
@@ -51,18 +51,14 @@ from kudu_storage.table.row_writes import TableBase
 from kudu_storage.table.scan_position import ScanPosition
 from kudu_storage.table.write_queue import Work, WriteQueue, in_turn
 
-_Batch = TypeVar("_Batch", covariant=True)
-_Object = TypeVar("_Object")
-_Made = TypeVar("_Made")
-_Scanner = TypeVar("_Scanner", bound=AsyncScannerProtocol)
 _OBJECTS_AT_ONCE: Final = 512       # Constructors run Python code, so the event loop gets turns in between.
 
 
-class AsyncBatches(Protocol[_Batch]):
+class AsyncBatches[Batch](Protocol):
     """One pass over a scan. A cancellation loses no batch: the next call gets it."""
 
     def __aiter__(self) -> Self: ...
-    async def __anext__(self) -> _Batch: ...
+    async def __anext__(self) -> Batch: ...
     async def aclose(self) -> None: ...
 
 
@@ -83,7 +79,7 @@ class AsyncScanReads:
     def schema(self) -> Schema:
         raise NotImplementedError
 
-    def _batches(self, made_of: Callable[[ColumnBlock], _Made]) -> AsyncBatches[_Made]:
+    def _batches[Made](self, made_of: Callable[[ColumnBlock], Made]) -> AsyncBatches[Made]:
         raise NotImplementedError
 
     def _source(self) -> Source:
@@ -117,9 +113,9 @@ class AsyncScanReads:
         finally:
             self._holding_count -= 1
 
-    async def _read_all(self, batches: AsyncIterable[_Made],
-                        items_of: Callable[[_Made], Iterable[_Object]]) -> list[_Object]:
-        items: list[_Object] = []
+    async def _read_all[Made, Object](self, batches: AsyncIterable[Made],
+                                      items_of: Callable[[Made], Iterable[Object]]) -> list[Object]:
+        items: list[Object] = []
         with self._position_held():
             async for batch in batches:
                 items += items_of(batch)
@@ -156,9 +152,9 @@ class AsyncScanReads:
         """Return the rows as tuples that can also be indexed by column name."""
         return await self._read_all(self._batches(lambda block: rows_of(block, self._source())), iter)
 
-    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    async def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
-        objects: list[_Object] = []
+        objects: list[Object] = []
         pacer, result = Pacer(), await self.to_arrow()
         with self._position_held():
             for block in result.blocks:
@@ -183,7 +179,7 @@ class AsyncScanReads:
             return pandas_frame(result, dtype_backend, index, coerce_float)
 
 
-class AsyncRowWrites(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str, Any]]]):
+class AsyncRowWrites[Scanner: AsyncScannerProtocol](TableBase[Scanner, Awaitable[None], Awaitable[dict[str, Any]]]):
     """Each call queues its row at once, so rows are written in the order of the calls, and share requests."""
 
     def _write_queue(self) -> WriteQueue:
@@ -197,7 +193,7 @@ class AsyncRowWrites(TableBase[_Scanner, Awaitable[None], Awaitable[dict[str, An
         return AsyncAtomicBatch(self, lambda operations: self._write_queue().write_alone(operations, seconds(timeout)))
 
 
-class AsyncTableMethods(AsyncRowWrites[_Scanner]):
+class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
     """The coroutines have the arguments, results and errors of a blocking table's methods of the same names.
 
     All writes take effect in the order of their calls, with the exceptions that write_queue.py names.
@@ -226,8 +222,8 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
         """Return the row with this primary key, or None."""
         return (await self._get_many([key], at, timeout, linearizable))[0]
 
-    async def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
-                         timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
+    async def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = None,
+                                 linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = await self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
         return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
@@ -264,7 +260,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
         """Return the rows as tuples that can also be indexed by column name."""
         return await self.scanner().to_rows()
 
-    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    async def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         return await self.scanner().to_objects(cls)
 
@@ -277,7 +273,7 @@ class AsyncTableMethods(AsyncRowWrites[_Scanner]):
         return await self.scanner().to_pandas()
 
     # -- writing -------------------------------------------------------------------------------------------------------
-    def _in_turn(self, work: Work[_Made], timeout: Duration | None) -> Coroutine[Any, Any, _Made]:
+    def _in_turn[Made](self, work: Work[Made], timeout: Duration | None) -> Coroutine[Any, Any, Made]:
         """The work must not queue a write, which would wait for it."""
         return in_turn(self._write_queue, work, timeout)
 

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
 from kudu_storage.errors import InvalidArgument
@@ -10,7 +10,6 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import Record, detached
 from kudu_storage.table.row_writes import RowRequest, TableBase, key_as_record
 
-_Done = TypeVar("_Done")
 BATCH_BYTES: Final = 16 * MIB
 TOO_LARGE: Final = f"it exceeds one request ({BATCH_BYTES // MIB} MiB or {WRITE_ROWS_MAX} operations)"
 
@@ -20,10 +19,10 @@ def not_atomic(why: str) -> InvalidArgument:
     return InvalidArgument(f"nothing of the atomic batch was written, because {why}")
 
 
-class _Batch(Generic[_Done]):
+class _Batch[Done]:
     _BLOCK: str
 
-    def __init__(self, table: TableBase[Any, Any, Any], write: Callable[[RowRequest], _Done]) -> None:
+    def __init__(self, table: TableBase[Any, Any, Any], write: Callable[[RowRequest], Done]) -> None:
         self._table, self._write = table, write
         self._operations: RowRequest | None = None
         self._given_count = 0       # including the operations that were rejected
@@ -69,7 +68,7 @@ class _Batch(Generic[_Done]):
         self._is_open = self._was_entered = True
         return self
 
-    def _end(self, has_failed: bool) -> _Done | None:
+    def _end(self, has_failed: bool) -> Done | None:
         self._is_open = False
         if has_failed or not self._given_count:
             return None

@@ -137,7 +137,7 @@ def _check_values(found: ColumnSchema, column: ColumnSchema, wanted: Schema) -> 
     steps = f"keep field {column.name!r} as it was, " + (
         "or open a table of another name and copy the rows to it" if column.is_key else ANOTHER_FIELD)
     held, holds = recorded(found).holds, declared(wanted, column.name).holds
-    if held and holds and any(map(str.__ne__, held.split(), holds.split())):
+    if held and holds and any(map(str.__ne__, held.split(), holds.split(), strict=False)):
         raise InvalidArgument(f"column {found.name!r} holds {held}, and cannot be changed to {holds}", advice=steps)
     if (found.nullable, _type_text(found)) != (column.nullable, _type_text(column)):
         if isinstance(wanted, ClassSchema) and found.nullable == column.nullable:

@@ -6,7 +6,7 @@ K2  Every argument that is given narrows the range. A range without keys is no e
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.key_encoder import KeyEncoder
@@ -22,7 +22,7 @@ from kudu_storage.table.result import Row, row_type_of
 from kudu_storage.table.row_writes import key_as_record
 
 # `lower`, `upper`, `after`, `prefix`, `limit` and `columns`, as the caller has given them.
-RangeArguments: TypeAlias = tuple[Any, Any, Any, Any, int | None, str | Sequence[str] | None]
+type RangeArguments = tuple[Any, Any, Any, Any, int | None, str | Sequence[str] | None]
 
 
 class WantedRange(NamedTuple):

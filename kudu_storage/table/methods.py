@@ -7,7 +7,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FunctionType
-from typing import Any, Final, Literal, Protocol, Self, TypeVar
+from typing import Any, Final, Literal, Protocol, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.times import Duration
@@ -30,8 +30,6 @@ from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Ou
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]
 ERROR_LIMIT: Final = 1000
-_Object = TypeVar("_Object")
-_Class = TypeVar("_Class", bound=type)
 
 
 class _Readable(ConfigurableScanner, Protocol):
@@ -39,7 +37,7 @@ class _Readable(ConfigurableScanner, Protocol):
     def to_dicts(self) -> list[dict[str, Any]]: ...
     def to_polars(self) -> Any: ...
     def to_pandas(self) -> Any: ...
-    def to_objects(self, cls: type[_Object]) -> list[_Object]: ...
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]: ...
     def __arrow_c_stream__(self, requested_schema: object = None) -> object: ...
 
 
@@ -47,10 +45,6 @@ class _KeyBlocks(Protocol):
     def blocks(self) -> Iterable[ColumnBlock]: ...
     def __enter__(self) -> _KeyBlocks: ...
     def __exit__(self, *exception: Any) -> None: ...
-
-
-_Operation = TypeVar("_Operation")
-_Scanner = TypeVar("_Scanner", bound=_Readable)
 
 
 class ScanReads:
@@ -73,7 +67,7 @@ class ScanReads:
         """Move the position back to where the last `to_arrow()` began."""
         raise NotImplementedError
 
-    def _read_as(self, convert: Callable[[ScanResult], _Object]) -> _Object:
+    def _read_as[Object](self, convert: Callable[[ScanResult], Object]) -> Object:
         """Read and convert all rows. If that fails the caller has none of them, so the position stays."""
         result = self.to_arrow()
         try:
@@ -94,7 +88,7 @@ class ScanReads:
         """Return the rows as tuples that can also be indexed by column name."""
         return self._read_as(ScanResult.to_rows)
 
-    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         return self._read_as(lambda result: result.to_objects(cls))
 
@@ -104,7 +98,7 @@ class ScanReads:
         return map(row_type(self.schema, self._source()), tuples)
 
 
-class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Operation]):
+class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict[str, Any]], NewOperations[Operation]):
     """The methods that read a whole table or an object, and write lists, frames and changes by predicate."""
 
     def get(self, key: Any, *, at: At = None, timeout: Any = None, linearizable: bool = False) -> Row | None:
@@ -150,12 +144,12 @@ class BlockingTable(TableBase[_Scanner, None, dict[str, Any]], NewOperations[_Op
         """Return the rows as tuples that can also be indexed by column name."""
         return self.to_arrow().to_rows()
 
-    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
         return self.scanner().to_objects(cls)
 
-    def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
-                   timeout: Duration | None = None, linearizable: bool = False) -> _Object | None:
+    def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = None,
+                           linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
         row = self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
         return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
@@ -359,9 +353,9 @@ def summary(report: WriteReport, on_error: OnError) -> int | WriteReport:
     return report.rows if on_error == "raise" else report
 
 
-def with_defaults(*bases: type, **defaults: object) -> Callable[[_Class], _Class]:
+def with_defaults[Class: type](*bases: type, **defaults: object) -> Callable[[Class], Class]:
     """Return a class decorator that changes the defaults of keyword arguments in the methods inherited from `bases`."""
-    def decorate(cls: _Class) -> _Class:
+    def decorate(cls: Class) -> Class:
         for name, method in [member for base in bases for member in vars(base).items()]:
             given = getattr(method, "__kwdefaults__", None) or {}
             if given.keys() & defaults.keys() and getattr(cls, name) is method:

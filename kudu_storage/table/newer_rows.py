@@ -6,7 +6,7 @@ which of their rows have changed meanwhile, also in other processes. Without tha
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError
@@ -17,7 +17,6 @@ _log = get_logger(__name__)
 Key = tuple[Any, ...]
 # By key, the values that operations set, or None for a delete.
 Earlier = Mapping[Key, Sequence[Mapping[str, Any] | None]]
-_Place = TypeVar("_Place")
 
 
 class Unsent(NamedTuple):
@@ -28,8 +27,8 @@ class Unsent(NamedTuple):
     names: Collection[str]
 
 
-def outdated(operations: Mapping[_Place, Unsent], since: int, earlier: Earlier,
-             look_up: Callable[[list[Key], int | None], Sequence[Row | None]]) -> set[_Place]:
+def outdated[Place](operations: Mapping[Place, Unsent], since: int, earlier: Earlier,
+                    look_up: Callable[[list[Key], int | None], Sequence[Row | None]]) -> set[Place]:
     """Return the places of the operations that would undo a change after the hybrid time `since`, and log them.
 
     A row that is as one of the `earlier` operations leaves it has no such change, even if that was written later.

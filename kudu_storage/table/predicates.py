@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn
 
 from kudu_storage.common.arguments import values_in
 from kudu_storage.common.structs import struct
@@ -107,7 +107,7 @@ class AllOf(_Condition):
 
 
 # The forms of predicates that scanners accept.
-Predicates: TypeAlias = "Predicate | AllOf | Iterable[Predicates]"
+type Predicates = Predicate | AllOf | Iterable[Predicates]
 
 
 def predicates_in(given: object) -> Iterator[Predicate]:

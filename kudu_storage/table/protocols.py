@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, runtime_checkable
 
 from kudu_storage.common.times import Duration
 from kudu_storage.schema.partial_row import PartialRow, Record
@@ -18,11 +18,6 @@ from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult
-
-_Object = TypeVar("_Object")
-_Done = TypeVar("_Done", covariant=True)
-_Sums = TypeVar("_Sums", covariant=True)
-_Scanner = TypeVar("_Scanner", covariant=True)
 
 
 @runtime_checkable
@@ -73,7 +68,7 @@ class _ScanSettings(Protocol):
     def ordered(self, *, descending: bool = False) -> Self:
         """Return the rows of the whole table in primary key order, from one snapshot."""
 
-    if TYPE_CHECKING:       # In Python 3.11, isinstance() would evaluate it, which opens the scan or raises.
+    if TYPE_CHECKING:       # isinstance() must not require it of a program's own scanners.
         @property
         def position(self) -> str:
             """The position after the last row that an ordered scan has returned. Get it before close()."""
@@ -136,7 +131,7 @@ class ScannerProtocol(_ScanSettings, Protocol):
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
 
-    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
 
     def to_polars(self) -> Any:
@@ -245,7 +240,7 @@ class AsyncScannerProtocol(_ScanSettings, Protocol):
     async def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
 
-    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    async def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
 
     async def to_polars(self) -> Any:
@@ -256,7 +251,7 @@ class AsyncScannerProtocol(_ScanSettings, Protocol):
         """Return all rows as a pandas.DataFrame, as a blocking scanner does."""
 
 
-class _AnyTable(Protocol[_Done, _Sums, _Scanner]):
+class _AnyTable[Done, Sums, Scanner](Protocol):
     @property
     def name(self) -> str:
         """The table's name."""
@@ -267,41 +262,41 @@ class _AnyTable(Protocol[_Done, _Sums, _Scanner]):
 
     def __getitem__(self, column: str | int, /) -> Column: ...
 
-    def scanner(self) -> _Scanner:
+    def scanner(self) -> Scanner:
         """Return a new scanner."""
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> _Scanner:
+             limit: int | None = None) -> Scanner:
         """Create and configure a scanner in one step."""
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = ...) -> Any:
         """Return the table's change stream."""
 
-    def insert(self, record: Record, *, timeout: Duration = ...) -> _Done:
+    def insert(self, record: Record, *, timeout: Duration = ...) -> Done:
         """Insert one row."""
 
-    def upsert(self, record: Record, *, timeout: Duration = ...) -> _Done:
+    def upsert(self, record: Record, *, timeout: Duration = ...) -> Done:
         """Insert one row, or update it if the key exists."""
 
-    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> _Done:
+    def update(self, record: Record, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> Done:
         """Set the given columns of the row that has the record's key."""
 
-    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> _Done:
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration = ...) -> Done:
         """Delete one row, given its key as for `get()`."""
 
-    def insert_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
+    def insert_ignore(self, record: Record, *, timeout: Duration = ...) -> Done:
         """Insert one row unless its key exists."""
 
-    def upsert_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
+    def upsert_ignore(self, record: Record, *, timeout: Duration = ...) -> Done:
         """Upsert one row, but leave the immutable columns of an existing row unchanged."""
 
-    def update_ignore(self, record: Record, *, timeout: Duration = ...) -> _Done:
+    def update_ignore(self, record: Record, *, timeout: Duration = ...) -> Done:
         """Update one row if its key exists."""
 
-    def delete_ignore(self, record: Any, *, timeout: Duration = ...) -> _Done:
+    def delete_ignore(self, record: Any, *, timeout: Duration = ...) -> Done:
         """Delete one row if its key exists."""
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration = ...) -> _Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration = ...) -> Sums:
         """Atomically add to columns of one row."""
 
 
@@ -316,8 +311,8 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     def get(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> Row | None:
         """Return the row with this primary key, or None."""
 
-    def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
-                   timeout: Duration = ..., linearizable: bool = False) -> _Object | None:
+    def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration = ...,
+                           linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
 
     def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = ...,
@@ -344,7 +339,7 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
 
-    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
 
     def to_polars(self) -> Any:
@@ -433,8 +428,8 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
     async def get(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> Row | None:
         """Return the row with this primary key, or None."""
 
-    async def get_object(self, cls: type[_Object], key: Any, *, at: At = None,
-                         timeout: Duration = ..., linearizable: bool = False) -> _Object | None:
+    async def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration = ...,
+                                 linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
 
     async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = ...,
@@ -461,7 +456,7 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
     async def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
 
-    async def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    async def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
 
     async def to_polars(self) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, KeysView, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
@@ -13,7 +13,6 @@ from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.schema import Schema
 
-_Object = TypeVar("_Object")
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
 # pandas' types by pyarrow's names.
 _NULLABLE: Final = {"int8": "Int8Dtype", "int16": "Int16Dtype", "int32": "Int32Dtype", "int64": "Int64Dtype",
@@ -49,7 +48,7 @@ class Row(tuple[Any, ...]):
         """Return the row as a dict keyed by column name."""
         return dict(zip(type(self)._names, self, strict=True))
 
-    def as_object(self, cls: type[_Object]) -> _Object:
+    def as_object[Object](self, cls: type[Object]) -> Object:
         """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
         return objects_of(cls, self._columns, [tuple(self)], self._source)[0]
 
@@ -62,15 +61,15 @@ def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
     return row_type_of(tuple(schema.names), source)
 
 
-def objects_of(cls: type[_Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
-               source: Source | None) -> list[_Object]:
+def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
+                       source: Source | None) -> list[Object]:
     from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
 
     return object_rows.objects_of(cls, names, rows, source)
 
 
-def object_of(cls: type[_Object], row: Row | None, table: Hashable, schema: Schema, *, is_latest: bool = True
-              ) -> _Object | None:
+def object_of[Object](cls: type[Object], row: Row | None, table: Hashable, schema: Schema, *,
+                      is_latest: bool = True) -> Object | None:
     """Return the object for the result of a lookup."""
     source = Source(table, tuple(schema.primary_keys()), is_latest)
     return None if row is None else objects_of(cls, row._columns, [tuple(row)], source)[0]
@@ -149,7 +148,7 @@ class ScanResult:
         """Return the rows as tuples that can also be indexed by column name."""
         return list(chain.from_iterable(map(rows_of, self.blocks, repeat(self._source))))
 
-    def to_objects(self, cls: type[_Object]) -> list[_Object]:
+    def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, which validates them.
 
         Fields are matched with columns by name. A column without a field is ignored, and a field without a column gets

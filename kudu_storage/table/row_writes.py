@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence, Sized
-from typing import Any, Generic, NoReturn, Protocol, Self, TypeVar
+from typing import Any, NoReturn, Protocol, Self
 
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
@@ -15,9 +15,6 @@ from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.predicates import Predicates
 
-_Operation = TypeVar("_Operation")
-_Done = TypeVar("_Done")
-_Sums = TypeVar("_Sums")
 # By position: the error of each operation that has failed, and the sums of each increment.
 Outcomes = dict[int, KuduStorageError | dict[str, Any]]
 
@@ -52,13 +49,13 @@ class RowRequest:
                 changes.confirm()
 
 
-class NewOperations(Generic[_Operation]):
+class NewOperations[Operation]:
     """The methods that create operations for a session."""
 
-    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> _Operation:
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> Operation:
         raise NotImplementedError
 
-    def new_insert(self, record: Record = None) -> _Operation:
+    def new_insert(self, record: Record = None) -> Operation:
         """Return an INSERT operation for a session's `apply()`. It fails if the key exists.
 
         Args:
@@ -66,19 +63,19 @@ class NewOperations(Generic[_Operation]):
         """
         return self._new_operation(RowOp.INSERT, record)
 
-    def new_insert_ignore(self, record: Record = None) -> _Operation:
+    def new_insert_ignore(self, record: Record = None) -> Operation:
         """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
         return self._new_operation(RowOp.INSERT_IGNORE, record)
 
-    def new_upsert(self, record: Record = None) -> _Operation:
+    def new_upsert(self, record: Record = None) -> Operation:
         """Return an UPSERT operation, which inserts the row or updates the existing one."""
         return self._new_operation(RowOp.UPSERT, record)
 
-    def new_upsert_ignore(self, record: Record = None) -> _Operation:
+    def new_upsert_ignore(self, record: Record = None) -> Operation:
         """Return an UPSERT_IGNORE operation: an upsert that leaves immutable columns of an existing row unchanged."""
         return self._new_operation(RowOp.UPSERT_IGNORE, record)
 
-    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> _Operation:
+    def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Operation:
         """Return an UPDATE operation, which fails if the key does not exist.
 
         Args:
@@ -88,15 +85,15 @@ class NewOperations(Generic[_Operation]):
         """
         return self._new_operation(RowOp.UPDATE, record, expect)
 
-    def new_update_ignore(self, record: Record = None) -> _Operation:
+    def new_update_ignore(self, record: Record = None) -> Operation:
         """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
         return self._new_operation(RowOp.UPDATE_IGNORE, record)
 
-    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> _Operation:
+    def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Operation:
         """Return a DELETE operation, which fails if the key does not exist. `expect` is as for `new_update()`."""
         return self._new_operation(RowOp.DELETE, record, expect)
 
-    def new_delete_ignore(self, record: Record = None) -> _Operation:
+    def new_delete_ignore(self, record: Record = None) -> Operation:
         """Return a DELETE_IGNORE operation, which does nothing if the key does not exist."""
         return self._new_operation(RowOp.DELETE_IGNORE, record)
 
@@ -107,10 +104,7 @@ class ConfigurableScanner(Protocol):
     def set_limit(self, limit: int, /) -> Self: ...
 
 
-_AnyScanner = TypeVar("_AnyScanner", bound=ConfigurableScanner)
-
-
-class TableBase(Generic[_AnyScanner, _Done, _Sums]):
+class TableBase[AnyScanner: ConfigurableScanner, Done, Sums]:
     """What every table has. The writes of a blocking table wait, and those for asyncio return an awaitable."""
 
     _is_read_only = False
@@ -123,11 +117,11 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
     def __getitem__(self, column: str | int) -> Any:
         raise NotImplementedError
 
-    def scanner(self) -> _AnyScanner:
+    def scanner(self) -> AnyScanner:
         raise NotImplementedError
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
-             limit: int | None = None) -> _AnyScanner:
+             limit: int | None = None) -> AnyScanner:
         """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
         scanner = self.scanner()
         if where is not None:
@@ -161,18 +155,18 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:
         raise NotImplementedError
 
-    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> _Done:
+    def _write(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None, timeout: Duration | None) -> Done:
         operation = self._checked_operation(kind, record, expect)
         if operation._changes is not None and operation._is_needless:
             return self._write_needless(operation, timeout)
-        done: _Done = self._write_row(operation, timeout)
+        done: Done = self._write_row(operation, timeout)
         return done
 
-    def _write_needless(self, operation: WriteOperation, timeout: Duration | None) -> _Done:
+    def _write_needless(self, operation: WriteOperation, timeout: Duration | None) -> Done:
         """Treat the update of an unchanged object as a RowList does."""
         raise NotImplementedError
 
-    def insert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
+    def insert(self, record: Record, *, timeout: Duration | None = None) -> Done:
         """Insert one row. When the write has completed, the row is durable and readable.
 
         Args:
@@ -185,12 +179,12 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
         """
         return self._write(RowOp.INSERT, record, None, timeout)
 
-    def upsert(self, record: Record, *, timeout: Duration | None = None) -> _Done:
+    def upsert(self, record: Record, *, timeout: Duration | None = None) -> Done:
         """Insert one row, or update it if the key exists. Otherwise like `insert()`."""
         return self._write(RowOp.UPSERT, record, None, timeout)
 
     def update(self, record: Record, *, expect: Mapping[str, Any] | None = None,
-               timeout: Duration | None = None) -> _Done:
+               timeout: Duration | None = None) -> Done:
         """Set the given columns of the row that has the record's key. Otherwise like `insert()`.
 
         Of an object that was read from this row, only the fields that have changed since are written. Of another
@@ -202,27 +196,27 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
         """
         return self._write(RowOp.UPDATE, record, expect, timeout)
 
-    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration | None = None) -> _Done:
+    def delete(self, record: Any, *, expect: Mapping[str, Any] | None = None, timeout: Duration | None = None) -> Done:
         """Delete one row, given its key as for `get()`. Otherwise like `update()`."""
         return self._write(RowOp.DELETE, key_as_record(record), expect, timeout)
 
-    def insert_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
+    def insert_ignore(self, record: Record, *, timeout: Duration | None = None) -> Done:
         """Insert one row unless its key exists."""
         return self._write(RowOp.INSERT_IGNORE, record, None, timeout)
 
-    def upsert_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
+    def upsert_ignore(self, record: Record, *, timeout: Duration | None = None) -> Done:
         """Upsert one row, but leave the immutable columns of an existing row unchanged."""
         return self._write(RowOp.UPSERT_IGNORE, record, None, timeout)
 
-    def update_ignore(self, record: Record, *, timeout: Duration | None = None) -> _Done:
+    def update_ignore(self, record: Record, *, timeout: Duration | None = None) -> Done:
         """Update one row if its key exists."""
         return self._write(RowOp.UPDATE_IGNORE, record, None, timeout)
 
-    def delete_ignore(self, record: Any, *, timeout: Duration | None = None) -> _Done:
+    def delete_ignore(self, record: Any, *, timeout: Duration | None = None) -> Done:
         """Delete one row if its key exists."""
         return self._write(RowOp.DELETE_IGNORE, key_as_record(record), None, timeout)
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration | None = None) -> _Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration | None = None) -> Sums:
         """Atomically add to columns of one row. The result has their new values by name. NULL counts as 0.
 
         Reading a row takes longer with each change until a flush or compaction. Consecutive increments avoid that
@@ -242,7 +236,7 @@ class TableBase(Generic[_AnyScanner, _Done, _Sums]):
             raise self._refusal("increment()")
         operation = self._checked_operation(RowOp.UPDATE, increment_record(self._write_schema, key, amounts))
         operation._condition = INCREMENT
-        sums: _Sums = self._write_row(operation, timeout)
+        sums: Sums = self._write_row(operation, timeout)
         return sums
 
 

@@ -23,7 +23,7 @@ import itertools
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.rows.arrow_rows import ArrowRows
@@ -38,8 +38,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 
-_T = TypeVar("_T")
-Work = Callable[[], Coroutine[Any, Any, _T]]
+type Work[T] = Callable[[], Coroutine[Any, Any, T]]
 # Rows beyond it wait for a later request.
 BATCH_BYTES_MAX: Final = 4 * MIB
 SOURCE_PATIENCE_S: Final = 2.0
@@ -100,8 +99,8 @@ class _Turn:
             ended.set_result(None)
 
 
-def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
-            timeout: Duration | None) -> Coroutine[Any, Any, _T]:
+def in_turn[T](queue_of_loop: Callable[[], WriteQueue], work: Work[T],
+               timeout: Duration | None) -> Coroutine[Any, Any, T]:
     """Give the work a place in the running loop's queue, and return a coroutine that does it, and has all errors.
 
     A coroutine that is created outside of the event loop that runs it gets its place when it starts.
@@ -113,8 +112,8 @@ def in_turn(queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
     return _write_in_turn(turn, queue_of_loop, work, timeout)
 
 
-async def _write_in_turn(turn: _Turn | None, queue_of_loop: Callable[[], WriteQueue], work: Work[_T],
-                         timeout: Duration | None) -> _T:
+async def _write_in_turn[T](turn: _Turn | None, queue_of_loop: Callable[[], WriteQueue], work: Work[T],
+                            timeout: Duration | None) -> T:
     loop = asyncio._get_running_loop() or running_loop()
     if turn is None or turn.queue.loop is not loop or turn.ended.done():
         turn = _Turn(queue_of_loop())

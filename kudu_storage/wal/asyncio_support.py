@@ -5,7 +5,7 @@ import _thread
 import functools
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.process.event_loop import running_loop
@@ -13,8 +13,6 @@ from kudu_storage.process.event_loop import running_loop
 if TYPE_CHECKING:
     from kudu_storage.wal.blocking_waits import WriterHolder
     from kudu_storage.wal.log_waiters import LoopWaiters
-
-_T = TypeVar("_T")
 
 
 @functools.cache
@@ -25,7 +23,7 @@ def line_appender() -> Callable[[WriterHolder, list[Any], float | None], Awaitab
     return append_in_line
 
 
-async def within(timeout_s: float | None, start: Callable[[], Awaitable[_T]], what: str) -> _T:
+async def within[T](timeout_s: float | None, start: Callable[[], Awaitable[T]], what: str) -> T:
     """Await what `start` returns, or raise a WaitTimeout that names what it has waited for."""
     from kudu_storage.wal import log_waiters
 

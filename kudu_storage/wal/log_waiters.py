@@ -18,7 +18,7 @@ import os
 import threading
 import weakref
 from collections.abc import Awaitable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
@@ -27,7 +27,6 @@ from kudu_storage.errors import LogBackpressure, WaitTimeout
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.blocking_waits import ROOM_POLL_S, WriterHolder, no_room
 
-_T = TypeVar("_T")
 _POLL_S: Final = 0.01
 _NO_FD: Final = 2**31 - 1       # No descriptor has this number. For forget(), a negative one would stand for all.
 
@@ -305,7 +304,7 @@ async def _append_with_room(key: tuple[int, int], log: WriterHolder, batch: list
             del _lines[key]
 
 
-async def within(timeout_s: float | None, work: Awaitable[_T], what: str) -> _T:
+async def within[T](timeout_s: float | None, work: Awaitable[T], what: str) -> T:
     try:
         async with asyncio.timeout(timeout_s):
             return await work

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.options import check_types
@@ -12,14 +12,12 @@ if TYPE_CHECKING:
     from kudu_storage.background.openings import Closable
     from kudu_storage.fs.roots import ServerRoots
 
-_Store = TypeVar("_Store", bound="Closable")
-
 
 class RepositoryPort(Protocol):
     """archive/opening.py implements and documents it."""
 
-    def open_restored(self, open_store: Callable[[], _Store], roots: ServerRoots, location: str, key: bytes | None,
-                      timeout_s: float | None) -> _Store: ...
+    def open_restored[Store: Closable](self, open_store: Callable[[], Store], roots: ServerRoots, location: str,
+                                       key: bytes | None, timeout_s: float | None) -> Store: ...
 
     def introduce(self, log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> bool: ...
 

@@ -6,18 +6,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.errors import WaitTimeout
 from kudu_storage.process.event_loop import current_loop
 from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
-_T = TypeVar("_T")
 
-
-def unless_stopped(call: Callable[[], _T], holder_pid: Callable[[], int | None], path: str,
-                   advice: str = "make it in `asyncio.to_thread()`") -> _T:
+def unless_stopped[T](call: Callable[[], T], holder_pid: Callable[[], int | None], path: str,
+                      advice: str = "make it in `asyncio.to_thread()`") -> T:
     """Return the call's result. Raises WaitTimeout if its wait has to end."""
     if current_loop() is None:
         return call()

@@ -17,7 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.entries import Entry, EntryIterator
@@ -38,7 +38,6 @@ from kudu_storage.wal.segment_list import SegmentList
 _PART_BYTES: Final = 64 << 10
 # How long an abandoned thread may delay its program's exit.
 _SLICE_S: Final = 0.25
-_T = TypeVar("_T")
 
 
 class FollowedLog(Protocol):
@@ -240,7 +239,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         except (Collected, NotYetWritten) as error:
             self._require_to_come(log, error)
 
-    async def _read(self, log: FollowedLog, read: Callable[[FollowedLog], _T], *, is_quick: bool) -> _T:
+    async def _read[T](self, log: FollowedLog, read: Callable[[FollowedLog], T], *, is_quick: bool) -> T:
         """Call a function that changes nothing: in the loop's thread if it is quick and would not wait (F3)."""
         log.require_open()
         if is_quick and not log.writer.awaits_recovery:
@@ -253,7 +252,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
                         log.mutex.release()
         return await self._read_in_thread(log, read)
 
-    async def _read_in_thread(self, log: FollowedLog, read: Callable[[FollowedLog], _T]) -> _T:
+    async def _read_in_thread[T](self, log: FollowedLog, read: Callable[[FollowedLog], T]) -> T:
         return await in_thread(read, log)
 
     async def _await_next(self, log: FollowedLog) -> bool:

@@ -88,7 +88,7 @@ class Stage:
 
     def is_in(self, state):
         """Stops at the first difference, since a table that is being changed may not be ready for a scan."""
-        return all(map(operator.eq, self.state(), state))
+        return all(map(operator.eq, self.state(), state, strict=False))
 
     def _create(self, name, columns):
         ranges = Partitioning().set_range_partition_columns(["id"])

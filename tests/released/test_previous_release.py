@@ -46,7 +46,7 @@ ADAPTED = [
     ("tests/unit/docs/test_table_differences.py", 'if not name.startswith("_")}',
      'if not name.startswith("_")} - {"get_range"}')]
 HARMLESS_SKIPS = {"permissions do not bind root", "a read-only mount needs root", "only root can become another user",
-                  "only root can give files to another user", "needs Python 3.12"}
+                  "only root can give files to another user"}
 
 HERE = Path(__file__).resolve().parent
 BUILD = Path(kudu_storage.__file__).resolve().parents[1]

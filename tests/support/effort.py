@@ -9,11 +9,10 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 EFFORT: Final = float(os.environ.get("KUDU_STORAGE_EFFORT", "1"))
 FULL: Final = 10
-T = TypeVar("T")
 
 
 def tries(usual: int) -> int:
@@ -21,7 +20,7 @@ def tries(usual: int) -> int:
     return max(1, round(usual * EFFORT))
 
 
-def some(places: Sequence[T], usual: int, seed: int = 0) -> Sequence[T]:
+def some[T](places: Sequence[T], usual: int, seed: int = 0) -> Sequence[T]:
     """About `usual` of the places, in their order, drawn by a seed; all of them at full effort."""
     count = tries(usual)
     if EFFORT >= FULL or count >= len(places):
@@ -30,7 +29,7 @@ def some(places: Sequence[T], usual: int, seed: int = 0) -> Sequence[T]:
     return [places[position] for position in sorted(chosen)]
 
 
-def one_in(usual: int, places: Sequence[T], seed: object) -> Sequence[T]:
+def one_in[T](usual: int, places: Sequence[T], seed: object) -> Sequence[T]:
     """Of each `usual` neighbouring places one, drawn by a seed's text; all of them at full effort.
 
     Variants of one search pass seeds of their own, so that they try different places.

@@ -8,9 +8,8 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
-_T = TypeVar("_T")
 STALL_S = 20.0
 
 
@@ -49,7 +48,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._virtual.now
 
 
-def run(main: Coroutine[Any, Any, _T], *, expect_reports: bool = False) -> _T:
+def run[T](main: Coroutine[Any, Any, T], *, expect_reports: bool = False) -> T:
     """Run to the end on a loop of its own; a report to the loop's exception handler is a failure unless expected."""
     loop = VirtualLoop()
     asyncio.set_event_loop(loop)

@@ -9,13 +9,12 @@ import asyncio
 import functools
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 WAIT_S = 60.0
 TEST_S = 300.0
 POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
 THREAD_POLL_S_MIN, THREAD_POLL_S_MAX = 0.02, 0.5
-_T = TypeVar("_T")
 
 
 def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
@@ -34,7 +33,7 @@ def in_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
     return run
 
 
-def wait_until(condition: Callable[[], _T | None], what: str = "", deadline_s: float = WAIT_S) -> _T:
+def wait_until[T](condition: Callable[[], T | None], what: str = "", deadline_s: float = WAIT_S) -> T:
     """The first value of the condition that is neither None nor False. So 0 and an empty list end the wait too."""
     began = time.monotonic()
     while True:
@@ -56,8 +55,8 @@ def wait_for_scheduler(condition: Callable[[], object], scheduler: Any) -> None:
         raise AssertionError(scheduler.stats()) from error
 
 
-async def until_result(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], object] = bool, what: str = "",
-                       deadline_s: float = WAIT_S) -> _T:
+async def until_result[T](ask: Callable[[], Awaitable[T]], holds: Callable[[T], object] = bool, what: str = "",
+                          deadline_s: float = WAIT_S) -> T:
     """The first result of which that holds. `ask` must not undo what it waits for: see Seldom."""
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -68,9 +67,9 @@ async def until_result(ask: Callable[[], Awaitable[_T]], holds: Callable[[_T], o
     return result
 
 
-async def until(condition: Callable[[], _T], what: str = "", deadline_s: float = WAIT_S) -> _T:
+async def until[T](condition: Callable[[], T], what: str = "", deadline_s: float = WAIT_S) -> T:
     """The first value of the condition that is true."""
-    async def ask() -> _T:
+    async def ask() -> T:
         return condition()
 
     return await until_result(ask, bool, what, deadline_s)

@@ -38,24 +38,24 @@ class Counts(NamedTuple):
     io_calls: int           # system calls on files, sockets and event loops, in all threads
 
 
-RECORDED_WITH = (3, 11)     # asyncio makes other calls in each version of Python.
+RECORDED_WITH = (3, 15)     # asyncio makes other calls in each version of Python.
 RECORDED = {
     "append": Counts(4, 2053),
-    "awaited append": Counts(3576, 264),
-    "read": Counts(138, 39),
+    "awaited append": Counts(3603, 264),
+    "read": Counts(166, 38),
     # A miss is one read. The simulated page cache lacks a quarter of the pages, which take a second.
-    "read after a cache miss": Counts(263, 84),
+    "read after a cache miss": Counts(263, 81),
     "cache miss": Counts(964, 240),
-    "replicated write": Counts(50032, 6907),
+    "replicated write": Counts(49946, 6918),
     "heartbeat interval with one write": Counts(182730, 5014),
     "row": Counts(2053, 129),
-    "list": Counts(2214, 2),
+    "list": Counts(2257, 2),
     "cells of a client's row": Counts(54, 0),
     "frame": Counts(70, 2),
     "lookup": Counts(7172, 0),
-    "range": Counts(4004, 0),
-    "short scan": Counts(17404, 0),
-    "transaction": Counts(22534, 257),
+    "range": Counts(3904, 0),
+    "short scan": Counts(16904, 0),
+    "transaction": Counts(20101, 257),
 }
 
 

@@ -10,7 +10,7 @@ from tidy.sources import SOURCES, name_of
 JOBS = {
     "await blocking work: background/blocking.py": (
         r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
-    "limit a wait: asyncio.timeout(), because wait_for() loses cancellations in Python 3.11": (
+    "limit a wait: asyncio.timeout()": (
         r"(?<!`)asyncio\.wait_for\(", set()),
     "protect work from a cancellation: background/tasks.py": (r"(?<!`)asyncio\.shield\(", set()),
     "await another thread's future: background/blocking.py": (

@@ -89,7 +89,7 @@ def is_row(line: str, row: Sequence[object]) -> bool:
     if line.startswith("row_regex:"):
         return re.match(line.removeprefix("row_regex:"), ",".join(f"'{value}'" for value in row)) is not None
     cells = CELL.findall(line)
-    return len(cells) == len(row) and all(map(is_cell, cells, row))
+    return len(cells) == len(row) and all(map(is_cell, cells, row, strict=True))
 
 
 def difference(lines: Sequence[str], rows: Sequence[Sequence[object]], verifier: str = "") -> str | None:

@@ -84,7 +84,7 @@ class Bench:
         """Return the path of a C program, or of its shared object. It is compiled when it is first needed."""
         target = self.work / (f"{program}.so" if shared else program)
         if not target.exists():
-            flags = ["-std=gnu11", "-O3", "-Wall", *(["-msse4.2"] if os.uname().machine == "x86_64" else []),
+            flags = ["-std=gnu23", "-O3", "-Wall", *(["-msse4.2"] if os.uname().machine == "x86_64" else []),
                      f"-I{ROOT / 'kudu_storage' / '_native/base'}", *(["-shared", "-fPIC"] if shared else [])]
             subprocess.run([os.environ.get("CC", "cc"), *flags, "-o", target, ROOT / "bench" / "c" / f"{program}.c",
                             "-lpthread", "-ldl"], check=True)

@@ -45,7 +45,7 @@ WARM_BYTES = 256 << 20      # twice what the largest append writes
 
 Spec = dict[str, Any]
 Result = dict[str, Any]
-Calls = Generator[list[bytes], None, None]
+Calls = Generator[list[bytes]]
 
 
 class Clock:

@@ -15,13 +15,13 @@ import threading
 import time
 import weakref
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn
 
 from kudu_servers.local.supervisor import PACKET_BYTES_MAX
 from kudu_storage.errors import InvalidArgument, ServerFailed
 from kudu_storage.process import own_process
 
-_Given: TypeAlias = tuple[int, str | None, bool]        # the arguments of process.main()
+type _Given = tuple[int, str | None, bool]        # the arguments of process.main()
 _RESPONSE_TIMEOUT_S: Final = 120.0
 _POLL_S: Final = 0.005
 # `consensus` is imported from where the owner has it: by now the owner's path may lead to another package of that name.

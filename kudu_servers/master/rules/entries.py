@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import time
 from enum import IntEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -11,8 +11,6 @@ from kudu_storage.protos import pb
 
 TableEntry = pb.SysTablesEntryPB
 TabletEntry = pb.SysTabletsEntryPB
-_Message = TypeVar("_Message", bound=Message)
-_Entry = TypeVar("_Entry", TableEntry, TabletEntry)
 
 MAINTENANCE_MODE: Final = 2             # TServerStatePB
 NOT_RESERVED: Final = (1 << 32) - 1     # soft_deleted_reserved_seconds of a table that was recalled
@@ -40,20 +38,20 @@ CREATING_STATES: Final = frozenset({TabletState.PREPARING, TabletState.CREATING}
 GONE: Final = frozenset({TabletState.REPLACED, TabletState.DELETED})
 
 
-def copy_of(message: _Message) -> _Message:
+def copy_of[MessageT: Message](message: MessageT) -> MessageT:
     copy = type(message)()
     copy.CopyFrom(message)
     return copy
 
 
-def in_state(entry: _Entry, state: int, why: str) -> _Entry:
+def in_state[Entry: (TableEntry, TabletEntry)](entry: Entry, state: int, why: str) -> Entry:
     """Return a copy of a table's or a tablet's entry with a new state."""
     entry = copy_of(entry)
     entry.state, entry.state_msg = state, why.encode()
     return entry
 
 
-def ended(entry: _Entry, state: int, why: str, now: int) -> _Entry:
+def ended[Entry: (TableEntry, TabletEntry)](entry: Entry, state: int, why: str, now: int) -> Entry:
     """Return a copy of an entry that records its deletion at `now`, in seconds since 1970."""
     entry = in_state(entry, state, f"{why} at {time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(now))}")
     entry.delete_timestamp = now

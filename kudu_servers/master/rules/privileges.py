@@ -8,7 +8,7 @@ These are Kudu's rules for Ranger, with a table's name in place of its database,
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -17,7 +17,7 @@ from kudu_storage.admin.privileges.policy import Action, Resource
 from kudu_storage.protos import pb
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
-Need: TypeAlias = tuple[Action, Resource]
+type Need = tuple[Action, Resource]
 _ACTIONS: Final[dict[type[Message], Action]] = {
     pb.GetTableSchemaRequestPB: Action.METADATA, pb.GetTableLocationsRequestPB: Action.METADATA,
     pb.IsCreateTableDoneRequestPB: Action.METADATA, pb.IsAlterTableDoneRequestPB: Action.METADATA,

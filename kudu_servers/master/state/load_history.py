@@ -33,8 +33,8 @@ class Load(NamedTuple):
             return max(0, last - first) * 1000 / (now.uptime_ms - before.uptime_ms)
 
         return cls(rate(before.rows_written, now.rows_written), rate(before.rows_scanned, now.rows_scanned),
-                   list(map(rate, before.write_latency, now.write_latency)),
-                   list(map(rate, before.scan_latency, now.scan_latency)))
+                   list(map(rate, before.write_latency, now.write_latency, strict=False)),
+                   list(map(rate, before.scan_latency, now.scan_latency, strict=False)))
 
 
 class Sample(NamedTuple):

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kudu_servers.pages.kudu_metrics.definitions import LEVELS, Definition, definition_of
 from kudu_storage.common.durations import Durations
@@ -21,7 +21,7 @@ class Mean(NamedTuple):
         return self.total_sum / self.total_count if self.total_count else 0.0
 
 
-Value: TypeAlias = int | str | Mean | Durations
+type Value = int | str | Mean | Durations
 
 
 class KuduEntity(NamedTuple):

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.memory_gate import MemoryGate, ScanGrant
@@ -37,7 +37,6 @@ from kudu_storage.tablet.scans.served_scan import ScanBatch, ServedScan
 
 FINISHED_SCANS_MAX: Final = 100
 RECONNECT_S: Final = 2.0        # that a client has to come back (S5)
-_Result = TypeVar("_Result")
 
 
 class Outcome(Enum):
@@ -90,7 +89,7 @@ class ServerScanner:
             raise TabletRefusal(TabletError.TABLET_NOT_RUNNING, AppStatus.ILLEGAL_STATE,
                                 f"the replica of tablet {self.tablet.tablet_id} has stopped")
 
-    async def result_of(self, work: asyncio.Future[_Result]) -> _Result:
+    async def result_of[Result](self, work: asyncio.Future[Result]) -> Result:
         """Await a worker. A read error fails the tablet and raises TabletRefusal.
 
         A shortage ends only the scanner. It raises CallRefused in the first call, which the client can repeat. A later
@@ -194,7 +193,7 @@ class Scanners:
         rows = None if ahead is None or ahead.cancelled() or ahead.exception() else ahead.result().rows
         self.charge(scanner, scan.held_bytes() + (0 if rows is None else rows.size_bytes))
 
-    def start(self, scanner: ServerScanner, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+    def start[Result](self, scanner: ServerScanner, work: Callable[[], Result]) -> asyncio.Future[Result]:
         """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended (S1)."""
         scanner.require_alive()
         return self._workers.run(scanner.tablet.tablet_id, work)

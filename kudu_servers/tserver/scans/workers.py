@@ -7,13 +7,11 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_servers.tserver.scans.refusals import READ_ERRORS
 from kudu_storage.background.loop_pool import LoopPool
 from kudu_storage.process.tracebacks import drop_tracebacks
-
-_Result = TypeVar("_Result")
 
 
 class Workers:
@@ -25,9 +23,9 @@ class Workers:
         self._unfinished: dict[asyncio.Future[Any], str] = {}       # the tablet of each job
         self._one_finished = asyncio.Event()
 
-    def run(self, tablet_id: str, work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+    def run[Result](self, tablet_id: str, work: Callable[[], Result]) -> asyncio.Future[Result]:
         """Queue work for a tablet. It is skipped if its future is cancelled before it starts."""
-        future: asyncio.Future[_Result] = self._loop.create_future()
+        future: asyncio.Future[Result] = self._loop.create_future()
         self._unfinished[future] = tablet_id
         self._pool.submit(functools.partial(_unless_cancelled, work, future), functools.partial(self._finish, future))
         return future

@@ -1,6 +1,5 @@
+from collections.abc import Buffer
 from typing import NamedTuple, overload
-
-from typing_extensions import Buffer
 
 from kudu_storage._native.applying.logged_writes import LoggedWrites
 from kudu_storage._native.applying.write_results import WriteResults

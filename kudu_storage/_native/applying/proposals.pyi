@@ -1,7 +1,5 @@
-from collections.abc import Sequence
+from collections.abc import Buffer, Sequence
 from typing import final
-
-from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.layout import Projection, RowLayout

@@ -1,4 +1,4 @@
-from typing_extensions import Buffer
+from collections.abc import Buffer
 
 class Disk:
     """The file system. Its methods raise DiskError; those that may wait for the disk let other threads run."""

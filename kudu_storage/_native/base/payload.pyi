@@ -1,6 +1,4 @@
-from collections.abc import Iterable
-
-from typing_extensions import Buffer
+from collections.abc import Buffer, Iterable
 
 def payload_bytes(payload: Buffer) -> bytes:
     """The payload as bytes. Raises WrongType for numbers, also numpy's, text, what is no buffer."""

@@ -6,9 +6,7 @@ cdef extern from *:
         PyObject *row = PyType_GenericAlloc((PyTypeObject *) type, count);
         if (row == NULL)
             return NULL;
-    #if PY_VERSION_HEX >= 0x030E0000
         ((PyTupleObject *) row)->ob_hash = -1;      /* A tuple caches its hash, and zero would pass for one. */
-    #endif
         PyObject_GC_UnTrack(row);
         return row;
     }

@@ -1,7 +1,5 @@
 from collections.abc import Callable
-from typing import TypeVar, final
-
-_T = TypeVar("_T")
+from typing import final
 
 class Uninterrupted:
     def __enter__(self) -> None: ...
@@ -18,7 +16,7 @@ class Interruptible:
     def call_when_due(self, wake: Callable[[], object] | None) -> None: ...
 
 def threads_are_greenlets() -> bool: ...
-def finalizer(method: Callable[[_T], None]) -> Callable[[_T], None]: ...
+def finalizer[T](method: Callable[[T], None]) -> Callable[[T], None]: ...
 
 uninterrupted: Uninterrupted
 not_reentered: NotReentered

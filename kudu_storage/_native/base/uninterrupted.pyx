@@ -31,7 +31,6 @@ cdef extern from "Python.h":
     unsigned long PyThread_get_thread_ident() nogil
     void *PyEval_GetFrame()
     int Py_AddPendingCall(int (*function)(void *) except -1, void *argument)
-    int PY_VERSION_HEX
     ctypedef PyObject* (*PyCFunction)(PyObject *, PyObject *)
     PyCFunction PyCFunction_GetFunction(object) except NULL
     PyObject *PyCFunction_GetSelf(object) except? NULL
@@ -354,7 +353,7 @@ cdef class Interruptible:
     def __enter__(self):
         global _entered_frame, _entered_at
         open_window()
-        if PY_VERSION_HEX >= 0x030E0000 and _stands_in and PyThread_get_thread_ident() == _main_thread:
+        if _stands_in and PyThread_get_thread_ident() == _main_thread:
             _entered_frame = PyEval_GetFrame()
             if _entered_frame != NULL:
                 _entered_at = (<object>_entered_frame).f_lasti

@@ -1,7 +1,5 @@
-from collections.abc import Iterable, Sequence
+from collections.abc import Buffer, Iterable, Sequence
 from typing import Any
-
-from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.schema import Schema

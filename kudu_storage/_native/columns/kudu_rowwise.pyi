@@ -1,6 +1,4 @@
-from collections.abc import Sequence
-
-from typing_extensions import Buffer
+from collections.abc import Buffer, Sequence
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.schema import Schema

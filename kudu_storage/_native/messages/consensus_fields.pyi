@@ -1,8 +1,7 @@
-from typing import TypeAlias
 
-from typing_extensions import Buffer
+from collections.abc import Buffer
 
-_Id: TypeAlias = tuple[int, int]        # term, index
+type _Id = tuple[int, int]        # term, index
 
 def update_head(data: bytes) -> tuple[str, bytes, bytes, int, _Id, int, int, int, int, int] | None:
     """A ConsensusRequestPB without operations: tablet id, destination, caller, term, preceding operation, committed

@@ -1,16 +1,13 @@
-from collections.abc import Iterable
-from typing import TypeAlias
-
-from typing_extensions import Buffer
+from collections.abc import Buffer, Iterable
 
 from kudu_storage._native.wal.entries import CachedBatch
 from kudu_storage._native.wal.segment import BatchChunk
 
 # A batch of the cache, a chunk that the segment reader returned, or the bytes of a LogEntryBatchPB.
-_Part: TypeAlias = CachedBatch | BatchChunk | Buffer
+type _Part = CachedBatch | BatchChunk | Buffer
 # (term, first index, last index, kind, bytes in the log, ChangeConfigRecordPB or None). Kinds: 0 the state machine's,
 # 1 NO_OP without payload, 5 CHANGE_CONFIG (always a run of its own).
-_Run: TypeAlias = tuple[int, int, int, int, int, bytes | None]
+type _Run = tuple[int, int, int, int, int, bytes | None]
 
 def ops_field(parts: Iterable[_Part], first: int, last: int) -> bytes:
     """Operations `first` to `last` as ConsensusRequestPB.ops: to be put behind the request's other fields.

@@ -1,8 +1,8 @@
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias, final, type_check_only
+from typing import Any, Final, NamedTuple, Protocol, final, type_check_only
 
-_Buffer: TypeAlias = bytes | bytearray | memoryview
-_Payload: TypeAlias = _Buffer | Sequence[_Buffer]
+type _Buffer = bytes | bytearray | memoryview
+type _Payload = _Buffer | Sequence[_Buffer]
 COPY_BYTES_MAX: Final[int]
 
 @type_check_only

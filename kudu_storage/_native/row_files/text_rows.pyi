@@ -1,7 +1,5 @@
-from collections.abc import Mapping, Sequence
+from collections.abc import Buffer, Mapping, Sequence
 from typing import Any, Literal
-
-from typing_extensions import Buffer
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.schema.schema import Schema

@@ -1,7 +1,5 @@
-from collections.abc import Iterable
+from collections.abc import Buffer, Iterable
 from typing import Any, Literal
-
-from typing_extensions import Buffer
 
 class LogCache:
     """An in-memory cache of log messages by index, limited to `bytes_max` bytes.

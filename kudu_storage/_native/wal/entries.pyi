@@ -1,12 +1,8 @@
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar, final
-
-from typing_extensions import disjoint_base
+from typing import disjoint_base, final
 
 from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.common.opid import OpId
-
-_T = TypeVar("_T")
 
 @disjoint_base
 class CachedBatch:
@@ -50,7 +46,7 @@ class Entry:
     def __buffer__(self, flags: int, /) -> memoryview: ...
 
 @final
-class EntryIterator(Generic[_T]):
+class EntryIterator[T]:
     """Entries from `index` to `end`, about max_bytes of them (at least one); as_bytes: their payloads as bytes.
 
     The source is called as a lookup.Source is. If it has `truncations`, and the `truncation_count` up to which it knows
@@ -59,8 +55,8 @@ class EntryIterator(Generic[_T]):
 
     def __init__(self, source: Callable[[int, int, int], tuple[CachedBatch | BatchChunk, int]], index: int,
                  end: int, max_bytes: int | None = None, *, as_bytes: bool = False) -> None: ...
-    def __iter__(self) -> EntryIterator[_T]: ...
-    def __next__(self) -> _T: ...
+    def __iter__(self) -> EntryIterator[T]: ...
+    def __next__(self) -> T: ...
 
 @final
 class PayloadBlock:

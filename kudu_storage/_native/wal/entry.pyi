@@ -1,6 +1,4 @@
-from typing import TypedDict
-
-from typing_extensions import disjoint_base
+from typing import TypedDict, disjoint_base
 
 from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.common.opid import OpId

@@ -1,7 +1,5 @@
 from collections.abc import Callable
-from typing import Any, TypeGuard, final
-
-from typing_extensions import disjoint_base
+from typing import Any, TypeGuard, disjoint_base, final
 
 from kudu_storage._native.wal.entries import CachedBatch, Entry
 from kudu_storage._native.wal.segment import BatchChunk

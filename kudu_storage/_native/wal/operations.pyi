@@ -1,4 +1,5 @@
-from typing_extensions import Buffer, disjoint_base
+from collections.abc import Buffer
+from typing import disjoint_base
 
 from kudu_storage._native.wal.segment import BatchChunk
 

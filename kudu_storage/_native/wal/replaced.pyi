@@ -1,4 +1,4 @@
-from typing_extensions import disjoint_base
+from typing import disjoint_base
 
 from kudu_storage._native.wal.segment import BatchChunk
 

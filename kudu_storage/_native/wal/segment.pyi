@@ -1,7 +1,5 @@
 from collections.abc import Iterator
-from typing import Literal
-
-from typing_extensions import disjoint_base
+from typing import Literal, disjoint_base
 
 from kudu_storage._native.base.cipher import FileCipher
 

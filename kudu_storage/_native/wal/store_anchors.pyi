@@ -1,6 +1,4 @@
-from typing import NamedTuple
-
-from typing_extensions import disjoint_base
+from typing import NamedTuple, disjoint_base
 
 from kudu_storage._native.wal.segment import BatchChunk
 

@@ -1,7 +1,5 @@
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Buffer, Callable, Generator, Iterable
 from typing import Any, NoReturn, final
-
-from typing_extensions import Buffer
 
 from kudu_storage._native.base.cipher import ServerKey
 from kudu_storage._native.base.disk import Disk

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kudu_storage.protos import pb
 
 MACHINE_NAME: Final = re.compile(r"[A-Za-z0-9_.:-]{0,255}")
-_Server = TypeVar("_Server", str, bytes)
 
 
 def put_machine(registration: pb.ServerRegistrationPB, name: str) -> None:
@@ -27,21 +26,21 @@ def machine_of(registration: pb.ServerRegistrationPB) -> str:
     return name.lower() if MACHINE_NAME.fullmatch(name) else ""
 
 
-class Machines(Generic[_Server]):
+class Machines[Server: (str, bytes)]:
     """The machines of a cluster's servers, from their names by server UUID. An unknown server has no name."""
 
-    def __init__(self, names: Mapping[_Server, str]) -> None:
-        self.names: Mapping[_Server, str] = {server: name for server, name in names.items() if name}
+    def __init__(self, names: Mapping[Server, str]) -> None:
+        self.names: Mapping[Server, str] = {server: name for server, name in names.items() if name}
 
-    def count(self, servers: Iterable[_Server]) -> int:
+    def count(self, servers: Iterable[Server]) -> int:
         """Return how many replicas of one tablet these servers can have."""
         return len(self.one_of_each(servers))
 
-    def one_of_each(self, servers: Iterable[_Server]) -> list[_Server]:
+    def one_of_each(self, servers: Iterable[Server]) -> list[Server]:
         """Return one of these servers from each of their machines."""
         return list({self.names.get(server) or (server,): server for server in servers}.values())
 
-    def neighbor(self, server: _Server, others: Iterable[_Server]) -> _Server | None:
+    def neighbor(self, server: Server, others: Iterable[Server]) -> Server | None:
         """Return another server on the same machine, from among `others`, or None."""
         if name := self.names.get(server):
             for other in others:
@@ -49,12 +48,12 @@ class Machines(Generic[_Server]):
                     return other
         return None
 
-    def allows_move(self, members: Collection[_Server], source: _Server, target: _Server) -> bool:
+    def allows_move(self, members: Collection[Server], source: Server, target: Server) -> bool:
         """Return whether the target's replica would be the only one of its tablet on its machine."""
         return target not in members and self.neighbor(target, (one for one in members if one != source)) is None
 
-    def spares(self, servers: Iterable[_Server], members: Iterable[_Server],
-               staying: Iterable[_Server]) -> set[_Server]:
+    def spares(self, servers: Iterable[Server], members: Iterable[Server],
+               staying: Iterable[Server]) -> set[Server]:
         """Return the servers that may get a replica of a tablet. `staying` are the members that will keep theirs.
 
         The machine of a member that leaves is free, so a replica can move between the servers of one machine.

@@ -11,12 +11,11 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeAlias
 
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.fs.files.presence import is_file
 
-Maps: TypeAlias = "dict[str, str | Maps]"
+type Maps = dict[str, str | Maps]
 
 
 def masters_of(given: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.shared_loop import SharedLoop
     from kudu_storage.rpc.certificate_files import Tls
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
-_Result = TypeVar("_Result")
 MASTER_PORT: Final = 7051
 TABLET_SERVER_PORT: Final = 7050
 # Encryption policies, indexed by kudu-python's numbers.
@@ -38,11 +36,11 @@ class Connected(NamedTuple):
     cluster: Cluster
     loop: SharedLoop
 
-    def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Run the work and return its result, or raise its exception."""
         return self.loop.run(work)
 
-    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
         """Start the work without waiting for it."""
         return self.loop.start(work)
 
@@ -84,9 +82,10 @@ class Connection:
             trusted_certificates=self.trusted_certificates, sasl_protocol_name=self.sasl_protocol_name, tls=self.tls)
         return Cluster(masters, replace(options, connect_s=self.negotiation_s), rpc_timeout_s=self.timeout_s)
 
-    def run(self, masters: tuple[Address, ...], work: Callable[[Cluster], Coroutine[Any, Any, _Result]]) -> _Result:
+    def run[Result](self, masters: tuple[Address, ...],
+                    work: Callable[[Cluster], Coroutine[Any, Any, Result]]) -> Result:
         """Open the cluster, run `work`, and return its result."""
-        async def begun(cluster: Cluster) -> _Result:
+        async def begun(cluster: Cluster) -> Result:
             return await work(cluster)
 
         with self.open(masters) as found:
@@ -108,7 +107,7 @@ class Connection:
         return Deadline(self.timeout_s)
 
 
-def with_connection(command: _Command) -> Callable[..., Any]:
+def with_connection[Command: Callable[..., Any]](command: Command) -> Callable[..., Any]:
     """Add the options; the command gets them as `connection`."""
     @functools.wraps(command)
     def run(*, timeout_ms: int, negotiation_timeout_ms: int, sasl_protocol_name: str, require_authentication: bool,

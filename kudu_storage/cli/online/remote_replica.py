@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
     from kudu_storage.protos import pb
 
-_Result = TypeVar("_Result")
 _PIECE_BYTES: Final = 1 << 18
 _with_tablet = click.argument("tablet_id", metavar="TABLET")
 
@@ -31,10 +30,10 @@ def remote_replica() -> None:
     """
 
 
-def _ask(connection: Connection, server: Address, ask: Callable[[RemoteReplicas], Awaitable[_Result]]) -> _Result:
+def _ask[Result](connection: Connection, server: Address, ask: Callable[[RemoteReplicas], Awaitable[Result]]) -> Result:
     from kudu_storage.admin.remote_replicas import RemoteReplicas
 
-    async def work(cluster: Cluster) -> _Result:
+    async def work(cluster: Cluster) -> Result:
         return await ask(RemoteReplicas(cluster.servers, server, connection.timeout_s))
 
     return connection.run((server,), work)

@@ -9,16 +9,15 @@ or a small write is sent directly, and an ordinary response completes the operat
 """
 from __future__ import annotations
 
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.rpc.connection import Reply
 
 DIRECT_S: Final = 0.05
-_Result = TypeVar("_Result", covariant=True)
 
 
-class DirectCall(Protocol[_Result]):
+class DirectCall[Result](Protocol):
     """One such operation. Its driver calls send(), then result_of() or run() or both, and always close().
 
     Only the thread that owns the event loop calls them. The loop need not be running, except for run().
@@ -27,17 +26,17 @@ class DirectCall(Protocol[_Result]):
     def send(self) -> Attempt | None:
         """Send the first attempt, or return None if that needs a master, a new connection or several RPCs."""
 
-    def result_of(self, reply: Reply) -> _Result | None:
+    def result_of(self, reply: Reply) -> Result | None:
         """Complete the operation with the attempt's response, or return None if run() must look at it."""
 
-    async def run(self) -> _Result:
+    async def run(self) -> Result:
         """Carry out the operation, starting from its first attempt if there is one (C1)."""
 
     def close(self) -> None:
         """Release what the operation holds, whether or not it has completed."""
 
 
-async def complete(call: DirectCall[_Result]) -> _Result:
+async def complete[Result](call: DirectCall[Result]) -> Result:
     """Drive an operation from a task. The synchronous client needs none (shared_loop.py)."""
     try:
         reply = None if (attempt := call.send()) is None else await attempt.within(DIRECT_S)

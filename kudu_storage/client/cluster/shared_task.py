@@ -3,21 +3,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kudu_storage.background.tasks import shielded, start_task
 
-_T = TypeVar("_T")
 
-
-class SharedTask(Generic[_T]):
+class SharedTask[T]:
     """At most one task at a time. Runs on the event loop."""
 
     def __init__(self) -> None:
-        self._task: asyncio.Task[_T] | None = None
+        self._task: asyncio.Task[T] | None = None
         self._waiter_count = 0
 
-    async def result(self, start: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
+    async def result(self, start: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Wait for the task in progress, or else for a new one."""
         if self._task is None or self._task.done():
             self._task = start_task(start())
@@ -28,7 +26,7 @@ class SharedTask(Generic[_T]):
         finally:
             self._waiter_count -= 1
 
-    def _forget(self, task: asyncio.Task[_T]) -> None:
+    def _forget(self, task: asyncio.Task[T]) -> None:
         if self._task is task:
             self._task = None
         if not task.cancelled():

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
@@ -35,7 +35,6 @@ from kudu_storage.wal.log import Log
 if TYPE_CHECKING:
     from kudu_storage.changes import ChangeStream
 
-_T = TypeVar("_T")
 _NO_LIMIT: Final = nullcontext()
 
 
@@ -122,7 +121,7 @@ class TabletBackend(TabletIdentity, Protocol):
         """The `Tablet` that holds this backend, or else the backend itself."""
         return self if self.front is None or (tablet := self.front()) is None else tablet
 
-    def keeping(self, made: _T) -> _T:
+    def keeping[T](self, made: T) -> T:
         """Keep the `Tablet` alive as long as this object. A program may close or delete it when it is dropped."""
         vars(made)["_kept_tablet"] = self.public
         return made

@@ -17,7 +17,6 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.uninterrupted import uninterrupted
@@ -72,7 +71,6 @@ from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.way_out import LOST_ROWSET, unplanned_advice
 
 _log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
-_User = TypeVar("_User", bound=Closable)
 
 
 def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: str | None, options: Options,
@@ -118,8 +116,8 @@ def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: 
         view.close(None)
 
 
-def open_restored(open_tablet: Callable[[], _User], roots: ServerRoots, options: Options, *, read_only: bool,
-                  timeout: Duration | None) -> _User:
+def open_restored[User: Closable](open_tablet: Callable[[], User], roots: ServerRoots, options: Options, *,
+                                  read_only: bool, timeout: Duration | None) -> User:
     """Call `open_tablet` as the option `restore_if_missing` says."""
     archive = check_archive(options["archive"], ARCHIVE_TIMEOUT, read_only=read_only)
     assert archive is not None
@@ -129,9 +127,9 @@ def open_restored(open_tablet: Callable[[], _User], roots: ServerRoots, options:
     return repository().open_restored(open_tablet, roots, archive.target, options.get("key"), seconds(timeout))
 
 
-def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema: Schema, table_name: str,
-                 tablet_id: str | None, history_seconds: int | str | None, data_dir_count: int, disk: Disk | None,
-                 options: Options) -> _User:
+def create_local[User: Closable](open_tablet: Callable[[str], User], roots: ServerRoots, schema: Schema,
+                                 table_name: str, tablet_id: str | None, history_seconds: int | str | None,
+                                 data_dir_count: int, disk: Disk | None, options: Options) -> User:
     """Create a tablet's files, and call `open_tablet` with its id."""
     history_seconds = HISTORY_SECONDS_DEFAULT if history_seconds is None else checked_history_seconds(history_seconds)
     disk = disk_for_owner_of(roots.wal_root / INSTANCE) if disk is None else disk
@@ -142,9 +140,9 @@ def create_local(open_tablet: Callable[[str], _User], roots: ServerRoots, schema
         return open_tablet(made)
 
 
-def open_local(user_of: Callable[[LocalTabletBackend], _User], roots: ServerRoots, disk: Disk | None, options: Options,
-               tablet_id: str, wanted: Schema | None = None, *,
-               before_scheduling: Callable[[_User], object] | None = None) -> _User:
+def open_local[User: Closable](user_of: Callable[[LocalTabletBackend], User], roots: ServerRoots, disk: Disk | None,
+                               options: Options, tablet_id: str, wanted: Schema | None = None, *,
+                               before_scheduling: Callable[[User], object] | None = None) -> User:
     """Open a tablet, and return the object that `user_of` makes for its backend.
 
     Args:

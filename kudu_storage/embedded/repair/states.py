@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.errors import KuduStorageError
@@ -19,13 +19,12 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.wal.missing_log import has_segments
 
-_T = TypeVar("_T")
 _READERS: Final[dict[FileKind, Callable[[Path], Any]]] = {
     kinds.INSTANCE: read_instance, kinds.DATA_INSTANCE: read_directory_instance,
     kinds.CONSENSUS_METADATA: read_consensus_metadata, kinds.SUPERBLOCK: read_superblock}
 
 
-def _read(read: Callable[[Path], _T], path: str | Path | None) -> tuple[State, _T | None]:
+def _read[T](read: Callable[[Path], T], path: str | Path | None) -> tuple[State, T | None]:
     try:
         return (State.MISSING, None) if path is None else (State.INTACT, read(Path(path)))
     except (KuduStorageError, OSError) as error:
@@ -34,7 +33,7 @@ def _read(read: Callable[[Path], _T], path: str | Path | None) -> tuple[State, _
         return State.MISSING if isinstance(error, FileNotFoundError) else State.CORRUPT, None
 
 
-def readable(read: Callable[[Path], _T], path: str | Path | None) -> _T | None:
+def readable[T](read: Callable[[Path], T], path: str | Path | None) -> T | None:
     """Return a file's content, or None if it is lost. Raises for a file that only this process cannot read."""
     return _read(read, path)[1]
 

@@ -9,7 +9,7 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from kudu_storage._native.base.step_lock import may_yield
 from kudu_storage.background.threads import sleep, start_thread
@@ -21,7 +21,6 @@ Announce = Callable[[int, int, int], object]
 
 _POLL_S: Final = 0.001
 _CREDENTIALS: Final = struct.Struct("=iII")
-_T = TypeVar("_T")
 
 
 class UnixConnection:
@@ -72,7 +71,7 @@ class UnixConnection:
                 self._abandon()
             self._is_sending = False
 
-    def announcing(self, request_id: int, act: Callable[[Announce], _T]) -> _T:
+    def announcing[T](self, request_id: int, act: Callable[[Announce], T]) -> T:
         """Call `act` with a function that puts an announcement into the socket, where it survives this process.
 
         That function keeps the GIL. If the socket is full it raises, and `act` is called again. Raises OSError if the

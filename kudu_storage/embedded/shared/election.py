@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kudu_storage.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
@@ -21,10 +21,9 @@ from kudu_storage.wal.shared.participants import status_of
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
 _REFUSALS_MAX: Final = 100          # They take five seconds, and an owner restores a removed socket within three.
-_S = TypeVar("_S", bound=OwnerService)
 
 
-class OwnerElection(Generic[_S]):
+class OwnerElection[S: OwnerService]:
     """One thread at a time connects, and any thread may close.
 
     Args:
@@ -36,10 +35,10 @@ class OwnerElection(Generic[_S]):
         service: The tablet, while this process owns it.
     """
 
-    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments,
-                 handle: Callable[[int, int, bytes], None], give_up: Callable[[_S], None]) -> None:
+    def __init__(self, directory: str, service_type: type[S], arguments: Arguments,
+                 handle: Callable[[int, int, bytes], None], give_up: Callable[[S], None]) -> None:
         self.service_type, self.arguments = service_type, arguments
-        self.service: _S | None = None
+        self.service: S | None = None
         self._directory, self._handle, self._give_up = directory, handle, give_up
         self._lock = new_lock()     # Guards the next two.
         self._owner: DirectoryOwner | None = None

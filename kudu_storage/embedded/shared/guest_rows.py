@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
@@ -19,7 +19,6 @@ from kudu_storage.schema.schema import Schema
 
 _PLAIN_TYPES = frozenset({int, str, bytes})
 _LOOP_PATIENCE_S = 0.5
-_T = TypeVar("_T")
 
 
 class TabletDescription(NamedTuple):
@@ -80,7 +79,7 @@ class GuestRows:
             self.description = TabletDescription(*changed)
         return self.description
 
-    def with_schema(self, act: Callable[[Schema], _T]) -> _T:
+    def with_schema[T](self, act: Callable[[Schema], T]) -> T:
         """Call `act` with the known schema, and again with a newer one if it refuses its arguments."""
         schema = self.schema
         try:
@@ -112,4 +111,4 @@ class GuestRows:
         keys = self._keys
         if keys is None or keys[0] is not schema:
             keys = self._keys = schema, KeyEncoder(RowLayout(schema))
-        return tuple(map(key_value, schema.key_columns, keys[1].cells_of(key)))
+        return tuple(map(key_value, schema.key_columns, keys[1].cells_of(key), strict=True))

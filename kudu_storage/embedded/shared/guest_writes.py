@@ -76,7 +76,7 @@ class GuestOperation:
         require_no_transaction(self._tablet_id)
         self.call.wait_or_withdraw(timeout)
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return self.call.settled_or_withdrawn().__await__()
 
 

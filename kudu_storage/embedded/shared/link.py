@@ -14,7 +14,7 @@ from __future__ import annotations
 import _thread
 import itertools
 import os
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from kudu_storage._native.base.uninterrupted import finalizer, uninterrupted
 from kudu_storage.background.deferred_logging import get_logger
@@ -33,10 +33,9 @@ from kudu_storage.former_names import logger_name
 
 _log = get_logger(logger_name(__name__))
 _PATIENCE_S: Final = 1.0            # for another process to take over, if this one cannot open the files
-_S = TypeVar("_S", bound=OwnerService)
 
 
-class OwnerLink(Generic[_S]):
+class OwnerLink[S: OwnerService]:
     """It is thread-safe, and belongs to one process.
 
     Attributes:
@@ -45,9 +44,9 @@ class OwnerLink(Generic[_S]):
         heard_count: The number of messages that were received.
     """
 
-    def __init__(self, directory: str, service_type: type[_S], arguments: Arguments) -> None:
+    def __init__(self, directory: str, service_type: type[S], arguments: Arguments) -> None:
         self.directory = directory
-        self.local: _S | None = None
+        self.local: S | None = None
         self.description: tuple[Any, ...] | None = None
         self.heard_count = 0
         self.is_closed = False
@@ -70,11 +69,11 @@ class OwnerLink(Generic[_S]):
         """With which another process opens the same tablet."""
         return self._election.arguments
 
-    def successor(self) -> OwnerLink[_S]:
+    def successor(self) -> OwnerLink[S]:
         """Return another link to the same tablet, which connects at its first request."""
         return OwnerLink(self.directory, self._election.service_type, self.arguments)
 
-    def for_child(self) -> OwnerLink[_S]:
+    def for_child(self) -> OwnerLink[S]:
         """Return a link that takes this one's place in a forked child."""
         link = self.successor()
         link.is_closed, self.is_closed, self.is_inherited, self.local = self.is_closed, True, True, None
@@ -295,7 +294,7 @@ class OwnerLink(Generic[_S]):
         for call in calls:
             call.finish(None, unknown if call.announcement else error)
 
-    def reconsider(self, service: _S) -> None:
+    def reconsider(self, service: S) -> None:
         """Stop using a local service that has failed. The next request opens it again."""
         with self._lock:
             if self._election.service is service:

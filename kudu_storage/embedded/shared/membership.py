@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
 from kudu_storage.embedded.shared.link import OwnerLink
@@ -14,14 +14,13 @@ from kudu_storage.process.forks import after_fork_in_child, notice_fork
 from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
 
-_S = TypeVar("_S", bound=OwnerService)
 _memberships: WeakMembers[ProcessLink[Any]] = WeakMembers()
 
 
-class ProcessLink(Generic[_S]):
+class ProcessLink[S: OwnerService]:
     """Opens the link. Raises what opening the tablet raises."""
 
-    def __init__(self, link: OwnerLink[_S], timeout_s: float | None) -> None:
+    def __init__(self, link: OwnerLink[S], timeout_s: float | None) -> None:
         notice_fork()
         refuse_eventlet()
         self._link = link
@@ -33,12 +32,12 @@ class ProcessLink(Generic[_S]):
             raise
 
     @property
-    def link(self) -> OwnerLink[_S]:
+    def link(self) -> OwnerLink[S]:
         notice_fork()
         return self._link
 
     @property
-    def local(self) -> _S | None:
+    def local(self) -> S | None:
         """The service, if this process owns it."""
         link = self.link
         service = link.local

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, ClassVar, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from kudu_storage.common.structs import struct
 from kudu_storage.embedded.shared._wire import message
@@ -15,7 +15,6 @@ from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 
 Arguments = Mapping[str, Any]
-_T = TypeVar("_T")
 
 
 @struct()
@@ -48,9 +47,9 @@ class GuestRequest:
     announcement: tuple[int, int, int] | None
     is_withdrawn: bool = False
 
-    def announcing(self, act: Callable[[Announce], _T]) -> _T:
+    def announcing[T](self, act: Callable[[Announce], T]) -> T:
         """As UnixConnection.announcing(), in which the writes of one guest take turns. Raises RequestWithdrawn."""
-        def act_if_wanted(announce: Announce) -> _T:
+        def act_if_wanted(announce: Announce) -> T:
             self.require_wanted()
             return act(announce)
 

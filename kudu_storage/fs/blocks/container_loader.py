@@ -20,7 +20,6 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import field
-from typing import TypeVar
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.structs import struct
@@ -40,7 +39,6 @@ from kudu_storage.fs.blocks.report import (
 from kudu_storage.fs.files.encryption import cipher_of, content_offset, decrypted
 from kudu_storage.fs.files.pb_container import PbContainer, parse_container
 
-_T = TypeVar("_T")
 # Shorter metadata files hold nothing (Kudu's kPBContainerMinimumValidLength).
 _METADATA_BYTES_MIN = 12
 # Files may take so much more than their blocks: file systems count in their own ways (Kudu's default).
@@ -290,5 +288,5 @@ def merge(report: FsReport, loaded: Loaded, options: BlockOptions) -> None:
         report.live_block_bytes_aligned += container.live_bytes_aligned
 
 
-def _joined(old: list[_T] | None, new: list[_T]) -> list[_T]:
+def _joined[T](old: list[T] | None, new: list[T]) -> list[T]:
     return [*(old or ()), *new]

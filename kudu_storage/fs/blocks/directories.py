@@ -21,7 +21,7 @@ import struct
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.lock_file import LockFile
@@ -57,7 +57,6 @@ _AFTER_FAILURE = ("mount or repair the disk, then close and reopen all tablets o
                   "affected tablets from a copy; tablets without blocks in this directory keep running")
 # The errors that indicate a failed disk, not just a failed call (Kudu's Status::IsDiskFailure).
 _FAILURES: Final = frozenset({errno.EIO, errno.ENODEV, errno.ENXIO, errno.EROFS})
-_Placed = TypeVar("_Placed")
 _NO_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 # Local file systems have 4 KiB; network storage has as much as it likes to send at once.
 _FS_BLOCK_BYTES_MIN: Final = 512
@@ -192,7 +191,7 @@ class DataDirectories:
             members.sort(key=DataDirectory.is_full)
         return members
 
-    def place(self, group: Sequence[str] | None, attempt: Callable[[DataDirectory], _Placed]) -> _Placed:
+    def place[Placed](self, group: Sequence[str] | None, attempt: Callable[[DataDirectory], Placed]) -> Placed:
         """Try the group's candidates until one raises no NoSpace."""
         *preferred, last = self.candidates(group)
         for directory in preferred:

@@ -15,8 +15,7 @@ import contextlib
 import errno
 import os
 import random
-from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Buffer, Iterable, Iterator, Sequence
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.base.uninterrupted import uninterrupted
@@ -35,9 +34,6 @@ from kudu_storage.fs.blocks.store import BlockStore
 from kudu_storage.fs.files.encryption import FileCipher, content_offset, new_file
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
 from kudu_storage.fs.files.write_throttle import PacedFile
-
-if TYPE_CHECKING:
-    from typing_extensions import Buffer
 
 _RANDOM_BITS = 48
 

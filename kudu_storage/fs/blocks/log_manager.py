@@ -23,8 +23,8 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Buffer, Iterable, Sequence
+from typing import Final
 from uuid import uuid4
 
 from kudu_storage._native.base.disk import Disk
@@ -58,9 +58,6 @@ from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.blocks.records import Extent, align_up, create_record, delete_record
 from kudu_storage.fs.blocks.report import CorruptContainer, FsReport, MalformedRecord
 from kudu_storage.fs.blocks.store import BlockStore
-
-if TYPE_CHECKING:
-    from typing_extensions import Buffer
 
 _IDS_UNKNOWN: Final = 1 << 32       # no directory is so far ahead of the others
 # More than a compaction replaces, such as a whole tablet, is freed at once: flushes wait for the container's lock.

@@ -13,7 +13,7 @@ at a time. Calls may block on the disk, and release the GIL meanwhile.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Buffer, Callable, Iterable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self
 
@@ -23,7 +23,6 @@ from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.files.encryption import FileCipher, read_at
 
 if TYPE_CHECKING:
-    from typing_extensions import Buffer
 
     from kudu_storage.fs.blocks.directories import DataDirectories
     from kudu_storage.fs.blocks.report import FsReport

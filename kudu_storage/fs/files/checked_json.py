@@ -10,7 +10,7 @@ import json
 import re
 import zlib
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import BadChecksum, BadFormat, NewerVersion
@@ -24,7 +24,6 @@ MALFORMED: Final = ValueError, LookupError, TypeError, AttributeError, OverflowE
 _VERSION: Final = 1
 _HEADER: Final = re.compile(rb"kudu-record ([0-9]{1,9}) ")
 _ENCRYPTED: Final = (kinds.LOG_START, kinds.LOSSES)     # These may be encrypted if their directory is.
-_Record = TypeVar("_Record")
 
 
 def encode_checked(value: object, version: int = 0) -> bytes:
@@ -33,7 +32,7 @@ def encode_checked(value: object, version: int = 0) -> bytes:
     return b"%s\n%08x\n" % (line, zlib.crc32(line))
 
 
-def decode_checked(data: bytes, make: Callable[[Any], _Record], path: str | None = None) -> _Record | None:
+def decode_checked[Record](data: bytes, make: Callable[[Any], Record], path: str | None = None) -> Record | None:
     """Return what `make` builds from the value, or None if the record is corrupt. Raises NewerVersion."""
     text = _checked_text(data, path)
     try:
@@ -52,8 +51,8 @@ def _checked_text(data: bytes, path: str | None) -> bytes | None:
     return line[header.end():] if header else line
 
 
-def parse_record(kind: kinds.FileKind, stored: bytes, path: str, make: Callable[[Any], _Record],
-                 what: str = "the record", advice: str | None = None) -> _Record:
+def parse_record[Record](kind: kinds.FileKind, stored: bytes, path: str, make: Callable[[Any], Record],
+                         what: str = "the record", advice: str | None = None) -> Record:
     """Return what `make` builds from a file that any release has stored. Messages call the file `what`.
 
     Raises BadChecksum or BadFormat if it is corrupt, NewerVersion, or MissingKey.
@@ -71,8 +70,8 @@ def parse_record(kind: kinds.FileKind, stored: bytes, path: str, make: Callable[
     raise BadChecksum(f"{what} is corrupt: its checksum is wrong or missing", path=path, advice=advice)
 
 
-def load_record(kind: kinds.FileKind, path: str, make: Callable[[Any], _Record], what: str = "the record",
-                advice: str | None = None) -> _Record | None:
+def load_record[Record](kind: kinds.FileKind, path: str, make: Callable[[Any], Record], what: str = "the record",
+                        advice: str | None = None) -> Record | None:
     """Like `parse_record`, but reads the file. Returns None if it is missing, and also raises DiskError."""
     stored = read_if_present(path, what)
     return None if stored is None else parse_record(kind, stored, path, make, what, advice)

@@ -9,7 +9,7 @@ E1  No offset gets two contents under one file key: the two would reveal the XOR
 from __future__ import annotations
 
 import os
-from typing import Final, TypeVar
+from typing import Final
 
 from kudu_storage._native.base.cipher import HEADER_BYTES, MAGIC, FileCipher
 from kudu_storage.errors import MissingKey
@@ -18,7 +18,6 @@ from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_writing, key
 __all__ = ["HEADER_BYTES", "MAGIC", "FileCipher", "apply_cipher", "cipher_of", "content_offset", "decrypted",
            "encrypted", "new_file", "read_at", "read_cipher", "read_content", "stored_form"]
 
-_Bytes = TypeVar("_Bytes", bytes, memoryview)
 _CONTENT_START: Final = b"kudu"     # of a segment, which shows the right one among an archive's keys
 
 
@@ -27,7 +26,7 @@ def content_offset(cipher: FileCipher | DirectoryKey | None) -> int:
     return 0 if cipher is None else HEADER_BYTES
 
 
-def apply_cipher(cipher: FileCipher | None, data: _Bytes, offset: int) -> _Bytes | bytes:
+def apply_cipher[Bytes: (bytes, memoryview)](cipher: FileCipher | None, data: Bytes, offset: int) -> Bytes | bytes:
     """Encrypt or decrypt the bytes at an offset."""
     return data if cipher is None else cipher.apply(data, offset)
 

@@ -22,7 +22,7 @@ import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
@@ -45,7 +45,6 @@ _PLAINTEXT_TYPES: Final = ("kudu.InstanceMetadataPB", "kudu.DirInstanceMetadataP
 _DESCRIPTIONS_MAX: Final = 32
 _DESCRIPTION_BYTES_MAX: Final = 128 << 10
 _descriptions: Final[dict[bytes, Any]] = {}     # it only grows, so threads need no lock
-_MessageT = TypeVar("_MessageT", bound="Message")
 
 
 @dataclass(frozen=True)
@@ -86,8 +85,8 @@ def read_container(path: str | os.PathLike[str], *, tolerant: bool = False) -> P
     return parse_container(decrypted(stored, cipher), name, tolerant=tolerant, start=content_offset(cipher))
 
 
-def read_single(path: str | os.PathLike[str], message_class: type[_MessageT], *,
-                former_name: str | None = None) -> _MessageT:
+def read_single[MessageT: Message](path: str | os.PathLike[str], message_class: type[MessageT], *,
+                                   former_name: str | None = None) -> MessageT:
     """Read a container that must hold exactly one message of that type. Raises as `read_container` does.
 
     Args:

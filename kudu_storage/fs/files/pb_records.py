@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
@@ -18,7 +18,6 @@ VERSION: Final = 2
 HEADER_BYTES: Final = 16
 OTHER_COPY: Final = "another replica's copy of the tablet, or a backup of this file"
 _U32: Final = struct.Struct("<I")
-_MessageT = TypeVar("_MessageT", bound="Message")
 
 
 class RecordReader:
@@ -97,10 +96,11 @@ class RecordReader:
                               advice=OTHER_COPY)
 
 
-def parse_message(cls: type[_MessageT], data: bytes, path: str, offset: int | None = None) -> _MessageT:
+def parse_message[MessageT: Message](cls: type[MessageT], data: bytes, path: str,
+                                     offset: int | None = None) -> MessageT:
     from google.protobuf.message import DecodeError
 
-    message: _MessageT = cls()
+    message: MessageT = cls()
     try:
         message.ParseFromString(data)
     except DecodeError as error:

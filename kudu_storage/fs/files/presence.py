@@ -1,6 +1,6 @@
 """Whether a file is there. Each function raises DiskError if that cannot be found out.
 
-`os.path`, and `pathlib` since Python 3.14, return False after any error, such as a denied permission or a failed disk.
+`os.path` and `pathlib` return False after any error, such as a denied permission or a failed disk.
 A file that is then taken for missing is left out of a backup or of a key rotation.
 """
 from __future__ import annotations
@@ -8,12 +8,12 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from kudu_storage.errors import DiskError, PermissionDenied
 
 _ABSENT: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
-_LocalPath: TypeAlias = str | os.PathLike[str]
+type _LocalPath = str | os.PathLike[str]
 
 
 class _RemotePath(Protocol):

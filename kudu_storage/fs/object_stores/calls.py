@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from kudu_storage.process import own_process
 from kudu_storage.process.unpatched import original
@@ -22,15 +22,14 @@ GRACE_S: Final = 5.0
 _LOOK_EVERY_S: Final = 0.1
 _REQUESTS_PER_CALL: Final = 3       # of a rename
 _REQUEST_S_MAX: Final = 12.0
-_Result = TypeVar("_Result")
 
 
-class _Call(Generic[_Result]):
+class _Call[Result]:
     """One call. Its thread sets the outcome, and then `has_ended`. Any thread may wait for that."""
 
-    _result: _Result
+    _result: Result
 
-    def __init__(self, function: Callable[[], _Result], limit_s: float) -> None:
+    def __init__(self, function: Callable[[], Result], limit_s: float) -> None:
         self._function, self.limit_s = function, limit_s
         self._error: BaseException | None = None
         self._running: _thread.LockType = original(_thread, "allocate_lock")()
@@ -56,7 +55,7 @@ class _Call(Generic[_Result]):
         if self._running.acquire(True, timeout_s):
             self._running.release()
 
-    def result(self) -> _Result:
+    def result(self) -> Result:
         if self._error is None:
             return self._result
         try:
@@ -83,7 +82,7 @@ class Calls:
         """Shorten the waits of all threads, until a later call has its response in time (Q1)."""
         self._hurried_at = min(self._hurried_at, time.monotonic())
 
-    def run(self, function: Callable[[], _Result], limit_s: float | None = None) -> _Result:
+    def run[Result](self, function: Callable[[], Result], limit_s: float | None = None) -> Result:
         """Return the function's result. Raises its exception, or TimeoutError."""
         for earlier in list(self._given_up):        # A call that was given up must not be overtaken (Q2).
             self._wait(earlier)
@@ -101,11 +100,11 @@ class Calls:
         call.start()
         self._given_up.add(call)
 
-    def _guarded(self, function: Callable[[], _Result]) -> _Result:
+    def _guarded[Result](self, function: Callable[[], Result]) -> Result:
         with self._guard():
             return function()
 
-    def _noting_silence(self, function: Callable[[], _Result]) -> _Result:
+    def _noting_silence[Result](self, function: Callable[[], Result]) -> Result:
         began = time.monotonic()
         try:
             result = self._guarded(function)

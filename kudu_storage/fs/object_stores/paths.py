@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Any, BinaryIO, Final, Literal, NamedTuple
 from urllib.parse import parse_qs, quote, unquote
 
 from kudu_storage.common.limits import MIB
@@ -41,7 +41,6 @@ _S3_LOOKUP_S_MAX: Final = 35.0      # A lookup transfers nothing, so it need not
 # pyarrow takes these only in an address, which in turn cannot set the retries.
 _S3_ADDRESS_OPTIONS: Final = frozenset({"tls_ca_dir_path", "tls_verify_certificates", "smart_defaults"})
 _CALL_S_MAX: Final = 900.0          # for stores whose libraries wait longer, and for transfers that only trickle
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,11 +170,11 @@ class RemotePath:
         """The monotonic time by which a call should end, if the store is as slow as it was in the last one."""
         return self._store.calls.next_response_by
 
-    def _call(self, action: str, function: Callable[[], _Result], limit_s: float | None = None) -> _Result:
+    def _call[Result](self, action: str, function: Callable[[], Result], limit_s: float | None = None) -> Result:
         with self._store.address.translating_errors(action, str(self)):
             return self._store.calls.run(function, limit_s)
 
-    def _look_up(self, function: Callable[[], _Result]) -> _Result:
+    def _look_up[Result](self, function: Callable[[], Result]) -> Result:
         return self._call("look up the path", function, _S3_LOOKUP_S_MAX if self._store.address.is_s3 else None)
 
     def file_size(self) -> int | None:
@@ -357,7 +356,7 @@ class _Download(io.RawIOBase):
         self._file = None
 
 
-Location: TypeAlias = Path | RemotePath
+type Location = Path | RemotePath
 
 
 def address_prefix(text: str) -> str | None:

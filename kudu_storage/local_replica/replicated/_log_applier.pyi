@@ -1,4 +1,4 @@
-from typing_extensions import Buffer
+from collections.abc import Buffer
 
 from kudu_storage._native.applying.log_follower import Applied, LogFollower
 from kudu_storage.local_replica.replicated.log_retention import KeptLog

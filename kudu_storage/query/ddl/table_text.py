@@ -101,7 +101,7 @@ def _bound_text(rules: PartitionSchema, encoded: bytes) -> tuple[str, bool]:
     cells = [cell or b"" for cell in rules.decode_range(complete)]
     if is_after := columns[-1].type.is_binary and cells[-1].endswith(b"\0") and complete != b"\0":
         cells[-1] = cells[-1][:-1]
-    text = ", ".join(map(literal_of, columns, cells))
+    text = ", ".join(map(literal_of, columns, cells, strict=False))
     return text if len(columns) == 1 else f"({text})", is_after
 
 

@@ -6,16 +6,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.query.sql_text import Reader, SqlStatement, fold, quote
 from kudu_storage.query.sql_text.script import skip_with_clause
 
 # Returns the Kudu table that a dotted name means, if any.
-TableFinder: TypeAlias = Callable[[Sequence[str]], str | None]
+type TableFinder = Callable[[Sequence[str]], str | None]
 # An expression, or None for DEFAULT.
-Value: TypeAlias = Reader | None
+type Value = Reader | None
 
 _QUERY_STARTS: Final = frozenset({"select", "from", "with", "values", "table", "pivot", "unpivot", "("})
 _QUERY_CLAUSES: Final = ("group", "having", "qualify", "order", "limit", "offset", "union", "except", "intersect")

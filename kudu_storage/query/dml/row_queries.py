@@ -63,7 +63,7 @@ def _of_change(change: Change, schema: Schema) -> RowQuery:
     values = [_or_default(value, column) for (_, value), column in zip(change.assignments, changed, strict=True)]
     query = f"{', '.join([*keys, *values])} FROM {change.tables} WHERE ({change.condition})"
     if change.is_join:      # a row may have several matches, and an outer join may return none of the table's
-        distinct = ", ".join(map(as_compared_by_kudu, keys, schema.key_columns))
+        distinct = ", ".join(map(as_compared_by_kudu, keys, schema.key_columns, strict=True))
         query = f"DISTINCT ON ({distinct}) {query} AND {keys[0]} IS NOT NULL"
     return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys))
 

@@ -8,13 +8,12 @@ import copy
 import functools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.sql_text.tokens import Token, fold, string_value
 
-_T = TypeVar("_T")
 _CLOSING: Final = {"(": ")", "[": "]", "{": "}"}
 _SHOWN_LENGTH_MAX: Final = 40
 
@@ -173,7 +172,7 @@ class Reader:
             raise self.error(f"an integer from 0 to {highest}")
         return int(self.next().word)
 
-    def list_of(self, read: Callable[[], _T]) -> tuple[_T, ...]:
+    def list_of[T](self, read: Callable[[], T]) -> tuple[T, ...]:
         """Read one or more items in parentheses. A comma may follow the last."""
         self.expect("(")
         items = [read()]

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -42,9 +42,9 @@ __all__ = ["CALL_ID_MAX", "CONNECTION_CONTEXT_CALL_ID", "COPY_BYTES_MAX", "NEGOT
            "encode_error", "encode_request", "encode_response", "encode_varint", "parse_error", "parse_request",
            "parse_response", "parse_response_header", "size_bytes", "split_sidecars"]
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 # A message or a sidecar: one buffer, or several that are sent one after the other.
-Payload: TypeAlias = Buffer | Sequence[Buffer]
+type Payload = Buffer | Sequence[Buffer]
 
 NEGOTIATE_CALL_ID: Final = -33
 CONNECTION_CONTEXT_CALL_ID: Final = -3

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kudu_storage.errors import AuthenticationRefused, BadFrame, NegotiationFailed, TlsRequired
 from kudu_storage.protos import pb
@@ -52,7 +52,7 @@ from kudu_storage.rpc.negotiation.tls import TlsSession
 _HTTP_VERBS: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC", b"TRAC")
 _request_header = pb.RequestHeader
 _USER_BYTES_MAX: Final = 1024
-_Next: TypeAlias = tuple[State, Any]        # and the NegotiatePB to send, or None
+type _Next = tuple[State, Any]        # and the NegotiatePB to send, or None
 
 
 class ServerNegotiation:

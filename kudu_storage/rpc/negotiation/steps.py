@@ -3,7 +3,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -26,7 +26,6 @@ _STEPS: Final = "kudu.rpc.NegotiatePB.NegotiateStep"
 PLAIN: Final = "PLAIN"
 GSSAPI: Final = "GSSAPI"
 
-_Message = TypeVar("_Message", bound=Message)
 negotiate_pb = pb.NegotiatePB
 context_pb = pb.ConnectionContextPB
 
@@ -64,10 +63,10 @@ class Work:
         return self._outcome
 
 
-Due: TypeAlias = TlsSession | Work | None
+type Due = TlsSession | Work | None
 
 
-def parse(message_type: type[_Message], data: Buffer) -> _Message:
+def parse[MessageT: Message](message_type: type[MessageT], data: Buffer) -> MessageT:
     """Parse a message that must have all its required fields. Raises BadFrame."""
     try:
         message = message_type.FromString(bytes(data))

@@ -33,7 +33,7 @@ import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kudu_storage.common.structs import struct
 from kudu_storage.tablet.maintenance.compaction_policy import Compaction, CompactionPolicy, pick_rowsets
@@ -75,8 +75,6 @@ CHANGING_REDO_FILES_MIN: Final = 5
 _ONE_AT_A_TIME: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "merge", "log_gc", "undo_gc", "rowset_gc",
                                                     "block_gc"})
 _REMEMBERED_LAYOUTS: Final = 256
-
-Key = TypeVar("Key", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,9 +146,9 @@ def withheld_while_running(action: Action) -> Withheld:
 
 
 # -- the choice --------------------------------------------------------------------------------------------------------
-def next_action(tablets: Mapping[Key, TabletFacts], memory: MemoryFacts, policy: Policy, *,
-                dice: Callable[[], float], withheld: Mapping[Key, Withheld] | None = None,
-                is_scanning: bool = False) -> tuple[Key, Action] | None:
+def next_action[Key: Hashable](tablets: Mapping[Key, TabletFacts], memory: MemoryFacts, policy: Policy, *,
+                               dice: Callable[[], float], withheld: Mapping[Key, Withheld] | None = None,
+                               is_scanning: bool = False) -> tuple[Key, Action] | None:
     """Return the tablet's key and the action to run now, or None if nothing is worthwhile.
 
     `tablets` and `withheld` may have any keys, because a process may hold several replicas of one tablet. `dice`

@@ -8,7 +8,7 @@ Does blocking I/O, unless told not to wait.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -26,7 +26,7 @@ from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.view import View
 
-Blocks: TypeAlias = list[ColumnBlock]
+type Blocks = list[ColumnBlock]
 _READERS_MAX: Final = 256       # that are kept: making one takes longer than reading a short range
 
 

@@ -17,7 +17,7 @@ import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -29,7 +29,7 @@ from kudu_storage.schema.schema import Schema
 # --scanner_default_batch_size_bytes
 BATCH_BYTES = 1 << 20
 _COLUMN_PARTS = ("data_sidecar", "varlen_data_sidecar", "non_null_bitmap_sidecar")
-Sidecar: TypeAlias = memoryview | list[memoryview]
+type Sidecar = memoryview | list[memoryview]
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +102,6 @@ class _Encoder(Protocol):
     def add(self, block: ColumnBlock, first: int, bytes_max: int, rows_max: int | None = None) -> int: ...
 
 
-_Response = TypeVar("_Response", RowwiseResponse, ColumnarResponse)
-
-
 class BlockCursor:
     """A scan's position between two responses. Deadlines use time.monotonic(), and are checked between blocks."""
 
@@ -152,7 +149,7 @@ class Checksums(BlockCursor):
         return count, total % 2**64
 
 
-class _Responses(BlockCursor, Generic[_Response]):
+class _Responses[Response: (RowwiseResponse, ColumnarResponse)](BlockCursor):
     """The base of both encoders. `last_row` is the block and index of the latest response's last row, or None if it had
     none.
     """
@@ -167,7 +164,7 @@ class _Responses(BlockCursor, Generic[_Response]):
         return [self._block, self.last_row[0] if self.last_row else None]
 
     def next(self, batch_size_bytes: int = BATCH_BYTES, *, rows_max: int | None = None, rows_min: int = 1,
-             deadline: float = math.inf) -> _Response:
+             deadline: float = math.inf) -> Response:
         """Return the next response: as many rows as fit and are found in time, up to rows_max. It is empty at the end.
 
         Up to `rows_min` rows may exceed the size, within BATCH_BYTES, and one row is sent whatever its size. Raises
@@ -189,10 +186,10 @@ class _Responses(BlockCursor, Generic[_Response]):
             if self._row < len(self._block) or time.monotonic() >= deadline:
                 break
 
-    def _taken(self) -> _Response:
+    def _taken(self) -> Response:
         raise NotImplementedError
 
-    def all(self, batch_size_bytes: int = BATCH_BYTES) -> Iterator[_Response]:
+    def all(self, batch_size_bytes: int = BATCH_BYTES) -> Iterator[Response]:
         """Yield responses for all remaining rows."""
         while self.has_more():
             yield self.next(batch_size_bytes)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import _thread
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
@@ -50,7 +50,7 @@ _MIN_KEY, _MAX_KEY = "min_key", "max_key"
 PULSE = ColumnBlock.from_tuples(Schema(()), ())
 # What each store of a scan holds between two batches, so that its memory can be measured. No key may refer to the dict:
 # such a cycle would keep rowsets, and the space of their deleted blocks, until the garbage collector runs.
-Holdings: TypeAlias = dict[object, Sequence[ColumnBlock | DeltaRun | RowSetReader | None]]
+type Holdings = dict[object, Sequence[ColumnBlock | DeltaRun | RowSetReader | None]]
 
 
 class DiskRowSet:

@@ -8,17 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_storage.process.weak_members import WeakMembers
 
-_T = TypeVar("_T")
 _caches: WeakMembers[Any] = WeakMembers()
 
 
-def schema_cache(entry_count_max: int) -> Callable[[Callable[..., _T]], Callable[..., _T]]:
+def schema_cache[T](entry_count_max: int) -> Callable[[Callable[..., T]], Callable[..., T]]:
     """Like `functools.lru_cache`, for a function whose arguments or results belong to one version of a schema."""
-    def decorate(function: Callable[..., _T]) -> Callable[..., _T]:
+    def decorate(function: Callable[..., T]) -> Callable[..., T]:
         _caches.add(cached := lru_cache(entry_count_max)(function))
         return cached
 

@@ -105,7 +105,7 @@ class StagedWrite:
 
     def _changed_row(self, key: bytes) -> list[Any] | None:
         cells = self._decision.cells_of(key)
-        return None if cells is None else list(map(cell_value, self._leader.rows.schema.columns, cells))
+        return None if cells is None else list(map(cell_value, self._leader.rows.schema.columns, cells, strict=True))
 
     def append(self, announce: Callable[[int, int, int], object] | None = None) -> InFlight | None:
         """Queue the write in the log, unless it changes nothing, and let other writers continue."""

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.backup_results import BackupProgress, Phase, Progress
@@ -14,7 +14,7 @@ from kudu_storage.wal.backup.throttle import Throttle
 # A writer's sync waits for all that its disk was given earlier, so beside writers no more than this is left unsynced.
 _PIECE_BYTES: Final = 512 * KIB
 
-Reader: TypeAlias = Callable[[int, int], bytes]     # returns the plaintext at an offset, of a size
+type Reader = Callable[[int, int], bytes]     # returns the plaintext at an offset, of a size
 
 
 class Transfer:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import os
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.shortages import is_shortage
@@ -30,7 +30,7 @@ class Item(NamedTuple):
     version: Callable[[], object] = lambda: True
 
 
-Listing: TypeAlias = Callable[[], Iterable[Item]]
+type Listing = Callable[[], Iterable[Item]]
 
 
 def file_item(key: str, path: str | os.PathLike[str], read: Callable[[str], object]) -> Item:

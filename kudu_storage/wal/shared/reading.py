@@ -7,7 +7,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_storage._native.wal.extent import Extent
 from kudu_storage._native.wal.writer import LogWriter
@@ -22,8 +22,6 @@ from kudu_storage.wal.shared.files import SharedFiles
 from kudu_storage.wal.shared.layout import Cell, Lock
 from kudu_storage.wal.shared.locks import Wait, holder_of, holder_text
 from kudu_storage.wal.tail_reader import FollowedLog, LogFollower
-
-_T = TypeVar("_T")
 
 
 class SharedReading(LogReading):
@@ -77,7 +75,7 @@ class SharedReading(LogReading):
 
         return self.consistently(look)
 
-    def consistently(self, read: Callable[[], _T]) -> _T:
+    def consistently[T](self, read: Callable[[], T]) -> T:
         """Return the result of a call of `read` during which no process removed or rewrote a segment."""
         while True:
             version = self.catch_up()
@@ -106,7 +104,7 @@ class SharedFollower(LogFollower):
         with limited(self._timeout):
             return super()._beginning(log)
 
-    async def _read_in_thread(self, log: FollowedLog, read: Callable[[FollowedLog], _T]) -> _T:
+    async def _read_in_thread[T](self, log: FollowedLog, read: Callable[[FollowedLog], T]) -> T:
         """The task waits for the other process, so that many readers do not occupy the loop's executor."""
         wait = Wait(log.directory.path)
         with limited(self._timeout):

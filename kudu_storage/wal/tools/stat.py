@@ -5,15 +5,13 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
 from kudu_storage.wal.report import Problem, SegmentReport
 from kudu_storage.wal.tools.offline_log import OfflineLog
-
-Key = TypeVar("Key", str, int)
 
 
 @dataclass(slots=True)
@@ -120,6 +118,6 @@ def stat(path: str | os.PathLike[str]) -> LogStat:
     return result
 
 
-def _add_counts(total: dict[Key, int], more: dict[Key, int]) -> None:
+def _add_counts[Key: (str, int)](total: dict[Key, int], more: dict[Key, int]) -> None:
     for key, count in more.items():
         total[key] = total.get(key, 0) + count

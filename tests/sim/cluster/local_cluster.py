@@ -12,7 +12,7 @@ import subprocess
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
-from typing import IO, Any, ClassVar, TypeVar
+from typing import IO, Any, ClassVar
 
 from kudu_servers.local import probes
 from kudu_servers.local.cluster import LocalCluster
@@ -28,7 +28,6 @@ from sim.cluster.processes import Launcher, Process
 from sim.cluster.settings import FIXED_FLAGS
 from sim.cluster.world import Host, World, note
 
-_T = TypeVar("_T")
 _PORTS = {"master": 7051, "tserver": 7050}
 # TLS handshakes would take most of a command's CPU time.
 _FLAGS = {**FIXED_FLAGS, "rpc_encryption": "disabled", "rpc_authentication": "disabled"}
@@ -194,7 +193,7 @@ class SimulatedCluster(LocalCluster):
         self.folder = self._machines.world.directory
         self.servers = [self.new_server(name) for name in self._names]
 
-    def _until(self, question: Callable[[probes.Probe], Awaitable[_T]]) -> _T:
+    def _until[T](self, question: Callable[[probes.Probe], Awaitable[T]]) -> T:
         return probes.until(question, lambda: _Probe(self.masters, self.timeout), self.raise_if_crashed, self.timeout)
 
     def raise_if_crashed(self) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from kudu_servers import Node
 from kudu_servers.node.tables import Consistency, NodeTable
@@ -24,7 +24,6 @@ from kudu_storage.rpc.certificate_files import Tls
 from sim.cluster.processes import Launcher, Process
 from sim.cluster.world import Host, note
 
-_T = TypeVar("_T")
 SCHEMA = schema_of({"id": "int64 key", "value": "binary"})
 PORT = 7050
 # The first depends on the machine otherwise, and the others let a node live on a disk of a few MiB.
@@ -59,7 +58,7 @@ def _command(arguments: list[str]) -> None:
     main(arguments)
 
 
-def _attempt(function: Callable[..., _T], *arguments: Any) -> _T | KuduStorageError:
+def _attempt[T](function: Callable[..., T], *arguments: Any) -> T | KuduStorageError:
     try:
         return function(_node.result(), *arguments)
     except KuduStorageError as error:
@@ -132,7 +131,7 @@ class SimulatedNode:
             self.process.kill()
             raise
 
-    def call(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call `function(node, *arguments)` in the program. Raises the product's errors, or ProcessEnded."""
         if isinstance(result := self.process.call(_attempt, function, *arguments), KuduStorageError):
             raise result

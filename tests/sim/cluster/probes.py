@@ -8,7 +8,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kudu_servers.base.process import run_until_signal
 from sim.cluster.processes import ProcessEnded
@@ -16,11 +16,10 @@ from sim.cluster.processes import ProcessEnded
 if TYPE_CHECKING:
     from sim.cluster.cluster import Server
 
-_T = TypeVar("_T")
 _TIMEOUT_S = 5.0
 
 
-def probe(server: Server, function: Callable[..., _T], *arguments: Any) -> _T | None:
+def probe[T](server: Server, function: Callable[..., T], *arguments: Any) -> T | None:
     """Call a module's function on the server's event loop, with its `Master` or `TabletServer` and the arguments.
 
     Returns None if the server is down, paused, starting or stopping.
@@ -39,7 +38,7 @@ def get_text(server: Server, path: str, query: str = "") -> str | None:
     return _call(server, _get_text, path, query)
 
 
-def _call(server: Server, function: Callable[..., _T], *arguments: Any) -> _T | None:
+def _call[T](server: Server, function: Callable[..., T], *arguments: Any) -> T | None:
     if not server.is_running or server.process.is_paused:
         return None
     try:
@@ -68,10 +67,10 @@ def _get_text(path: str, query: str) -> str | None:
     return sent["body"].decode() if sent["status"] == 200 else None
 
 
-def _call_on_loop(function: Callable[..., _T], arguments: tuple[Any, ...]) -> _T | None:
+def _call_on_loop[T](function: Callable[..., T], arguments: tuple[Any, ...]) -> T | None:
     if (server := _running_server()) is None:
         return None
-    result: Future[_T | None] = Future()
+    result: Future[T | None] = Future()
 
     def call() -> None:
         try:

@@ -16,13 +16,12 @@ import threading
 import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from kudu_storage.cli.main import main
 from sim.cluster.kernel import kernel, nanoseconds
 from sim.cluster.world import Host, disturb
 
-_T = TypeVar("_T")
 Program = Callable[[list[str]], object]
 DESCRIPTORS_MAX = 16384         # as in kernel.h
 _ABORTED_STATUS = 1             # of a command after a Ctrl-C
@@ -45,7 +44,7 @@ class _Mailbox:
         self._lock = threading.Lock()
         self._is_closed = False
 
-    def call(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         with self._lock:
             self._put(self._request, (function, arguments))
             has_failed, result = self._take(self._response)
@@ -165,7 +164,7 @@ class Process:
     def thread_count(self) -> int:
         return kernel.thread_count(self._index)
 
-    def call(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Run a module's function in a thread of the process. It waits while that is paused. Raises ProcessEnded."""
         self._apply_limit(DESCRIPTORS_MAX)      # the mailbox needs one
         try:

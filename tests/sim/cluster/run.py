@@ -10,7 +10,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 import kudu_storage.client as kudu
 from sim.cluster import registry
@@ -26,7 +26,6 @@ from sim.cluster.world import Host, World, note, now
 if TYPE_CHECKING:
     from sim.cluster.workloads.users import User
 
-_T = TypeVar("_T")
 CLIENT_HOST_COUNT = 3
 START_TIMEOUT_S = 120
 _EXITS_WHEN_CALM_MAX = 30

@@ -6,7 +6,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from support.real_kudu.oracle import MiniCluster, Server
 from support.waiting import until_result
@@ -33,8 +33,6 @@ from soak.harness import Broken
 CALL_SECONDS = 10.0
 RETRY_SECONDS = 0.1
 NO_RESPONSE = (ClusterError, RpcError)      # what a call to a single server may end with while faults go on
-
-_Value = TypeVar("_Value")
 
 
 class NotYet(Exception):
@@ -67,9 +65,9 @@ class Stage:
         self.tablets: dict[str, list[str]] = {}     # by the table's name
         self.groups: dict[str, Group] = {}          # by tablet, as settle() found them last
 
-    async def until(self, what: str, attempt: Callable[[], Awaitable[_Value]]) -> _Value:
+    async def until[Value](self, what: str, attempt: Callable[[], Awaitable[Value]]) -> Value:
         """Try again after NotYet and after calls that fail. Fails when patience ends or a server has died."""
-        async def outcome() -> _Value | Exception:
+        async def outcome() -> Value | Exception:
             for server in self.cluster.servers:
                 server.raise_if_ended()
             try:

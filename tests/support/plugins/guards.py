@@ -73,7 +73,7 @@ class RealKernelGuard:
             self._violations.append("uses the network")
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self) -> Generator[None, None, None]:
+    def pytest_runtest_call(self) -> Generator[None]:
         try:
             yield
             if self._violations:

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from support.ports import reserve_address
 from support.real_kudu.fork_server import ForkServer
@@ -62,8 +62,6 @@ READY_SECONDS = 60.0  # a loaded two-core machine starts a server in two to five
 STOP_SECONDS = 20.0
 ELECTIONS_MAX = 3  # that may disturb one checksum scan: on a loaded machine a healthy tablet changes its leader, too
 HOW_TO_GET = "run .ci/fetch-kudu, or set KUDU_BIN_DIR to a folder that holds an executable bin/kudu"
-
-_Value = TypeVar("_Value")
 
 
 class OracleError(AssertionError):
@@ -172,7 +170,7 @@ def require_kudu() -> KuduBinaries:
     return KuduBinaries(home.resolve())
 
 
-def wait_for(what: str, condition: Callable[[], _Value | None], deadline_s: float = READY_SECONDS) -> _Value:
+def wait_for[Value](what: str, condition: Callable[[], Value | None], deadline_s: float = READY_SECONDS) -> Value:
     """wait_until() with the description first, as the benchmarks call it."""
     return wait_until(condition, what, deadline_s)
 

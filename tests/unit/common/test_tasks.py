@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import sys
 
 import pytest
 from support.replicas.replica_process import free_addresses
@@ -13,7 +12,6 @@ from consensus import RaftReplica, StateMachine
 from kudu_storage.background.tasks import shielded, start_task
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs Python 3.12")
 @in_loop
 async def test_a_replica_applies_in_a_loop_with_eager_tasks(tmp_path):
     class Echo(StateMachine):
@@ -28,7 +26,7 @@ async def test_a_replica_applies_in_a_loop_with_eager_tasks(tmp_path):
 
 
 @pytest.mark.filterwarnings("error")
-@pytest.mark.parametrize("is_eager", [False, True] if sys.version_info >= (3, 12) else [False])
+@pytest.mark.parametrize("is_eager", [False, True])
 def test_the_loops_factory_makes_each_task_but_cannot_begin_it(is_eager):
     names, begun = [], []
 

@@ -100,7 +100,7 @@ def check_all_states(outcomes):
     for cores in ends:
         running = [core for core in cores.values() if core.divergence is None]
         alike = [name for name in NAMES
-                 if sum(not any(map(differ, outcomes[name], outcomes[other])) for other in NAMES) >= 2]
+                 if sum(not any(map(differ, outcomes[name], outcomes[other], strict=False)) for other in NAMES) >= 2]
         if QUOTA not in itertools.chain(*outcomes.values()) or len(alike) == len(NAMES):
             assert all(cores[name] in running and cores[name].agreed_index == last for name in alike), "a majority ends"
         assert running and all(core.agreed_index < last for core in running if core.me not in alike

@@ -87,7 +87,7 @@ async def test_a_new_jwks_file_replaces_the_keys_before_their_scheduled_update(t
     def publish_key():
         public = jwt.algorithms.ECAlgorithm.to_jwk((key := server_key()).public_key(), as_dict=True)
         (tmp_path / "keys").write_text(json.dumps({"keys": [{**public, "kid": "1"}]}))
-        return jwt.encode({"sub": "alice"}, key, "ES256", {"kid": "1"}).encode()
+        return jwt.encode({"sub": "alice"}, jwt.Key.load(key, "ES256"), "ES256", {"kid": "1"}).encode()
 
     old = publish_key()
     async with Stage(tmp_path) as stage:

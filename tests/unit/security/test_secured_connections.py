@@ -207,7 +207,7 @@ def issuer(path):
     key = certificates.server_key()
     public = jwt.algorithms.ECAlgorithm.to_jwk(key.public_key(), as_dict=True)
     path.write_text(json.dumps({"keys": [{**public, "kid": "1"}]}))
-    return partial(jwt.encode, key=key, algorithm="ES256", headers={"kid": "1"})
+    return partial(jwt.encode, key=jwt.Key.load(key, "ES256"), algorithm="ES256", headers={"kid": "1"})
 
 
 def test_jwt_names_its_subject_only_if_the_issuers_key_has_signed_it(tmp_path):
@@ -221,7 +221,8 @@ def test_jwt_names_its_subject_only_if_the_issuers_key_has_signed_it(tmp_path):
     assert come_with(issue(alice)) == ("alice", "jwt", "")
     for wrong in ("x", issue({}), issue({"sub": "\ud800"}), issue({**alice, "exp": 1}),
                   issue(alice, headers={"kid": "2"}), issue(alice, key=None, algorithm="none"),
-                  issue(alice, key="k" * 32, algorithm="HS256"), issuer(tmp_path / "other")(alice)):
+                  issue(alice, key=jwt.Key.load("k" * 32, "HS256"), algorithm="HS256"),
+                  issuer(tmp_path / "other")(alice)):
         with pytest.raises(AuthenticationRefused, match="FATAL_INVALID_JWT"):
             come_with(wrong)
 

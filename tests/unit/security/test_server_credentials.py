@@ -32,7 +32,7 @@ async def test_a_jwt_is_not_exchanged_for_an_authentication_token(tmp_path: Path
     async with Stage(tmp_path) as stage:
         master = await stage.master(enable_jwt_token_auth=True, jwks_file_path=tmp_path / "keys")
         await takes_tokens(master)
-        credentials = Credentials(jwt=jwt.encode({"sub": "alice"}, key, "ES256", {"kid": "1"}),
+        credentials = Credentials(jwt=jwt.encode({"sub": "alice"}, jwt.Key.load(key, "ES256"), "ES256", {"kid": "1"}),
                                   trusted_certificates=[await master.catalog_manager.keys.ca_pem()])
         response, authentication = await ask(master, credentials=credentials)
         assert authentication == "jwt" and response.ca_cert_der and not response.HasField("authn_token")

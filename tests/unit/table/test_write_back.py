@@ -12,12 +12,11 @@ import pickle
 import shutil
 import warnings
 import weakref
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple, TypedDict
 from uuid import UUID, uuid4
 
 import pydantic
 import pytest
-from typing_extensions import TypedDict
 
 from kudu_storage import AsyncTablet, FormerName, Tablet, schema_of
 from kudu_storage.errors import ConditionFailed, InvalidArgument

@@ -16,11 +16,7 @@ from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import Unsupported, WrongType
 
-TASK_FACTORIES = {"native tasks": None}
-if sys.version_info >= (3, 12):
-    TASK_FACTORIES["eager tasks"] = asyncio.eager_task_factory
-if sys.version_info < (3, 14):      # Later, asyncio.timeout() does not work in them.
-    TASK_FACTORIES["Python tasks"] = lambda loop, task, **options: asyncio.tasks._PyTask(task, loop=loop, **options)
+TASK_FACTORIES = {"native tasks": None, "eager tasks": asyncio.eager_task_factory}
 
 
 @pytest.fixture(params=[*TASK_FACTORIES, pytest.param("uvloop", marks=pytest.mark.real_time)])

@@ -9,8 +9,8 @@ import tempfile
 from pathlib import Path
 
 _HERE = Path(__file__).parent
-_FLAGS = ["-O2", "-g", "-Wall", "-Wno-unused-result", "-Wno-nonnull-compare", "-Wno-unknown-warning-option",
-          "-U_FORTIFY_SOURCE", "-shared", "-fPIC", "-fvisibility=hidden", "-pthread"]
+_FLAGS = ["-std=gnu23", "-O2", "-g", "-Wall", "-Wno-unused-result", "-Wno-nonnull-compare",
+          "-Wno-unknown-warning-option", "-U_FORTIFY_SOURCE", "-shared", "-fPIC", "-fvisibility=hidden", "-pthread"]
 
 
 def preloading_environment() -> dict[str, str]:

@@ -78,7 +78,7 @@ EXPORT int poll(struct pollfd *fds, nfds_t size, int timeout_ms) {
     return WAIT_UNTIL_READY(ready_among(fds, size), timeout_ms);
 }
 
-/* Since Python 3.15, select.poll() calls this. */
+/* Python's select.poll() calls this. */
 EXPORT int ppoll(struct pollfd *fds, nfds_t size, const struct timespec *timeout, const sigset_t *mask) {
     count_io_call();
     if (!IS_SIMULATED)

@@ -4,7 +4,6 @@ from __future__ import annotations
 from collections import namedtuple
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TypeVar
 
 import kudu_storage.client as kudu
 from kudu_storage.client.scanner import ScanSettings
@@ -19,7 +18,6 @@ from sim.cluster.workloads.scanners import Options, add_bound, draw_options, pro
 from sim.cluster.workloads.users import Promises, User
 from sim.cluster.world import EPOCH_S, now
 
-_T = TypeVar("_T")
 _KeyAndValue = namedtuple("_KeyAndValue", ("key", "value"))
 
 
@@ -104,7 +102,7 @@ def _draw_keys(user: User, table: Table, settings: ScanSettings) -> Callable[[in
     return lambda key: all(test(key) for test in tests)
 
 
-def _checked(user: User, table: Table, read: Read, check: Callable[[Read], _T]) -> _T:
+def _checked[T](user: User, table: Table, read: Read, check: Callable[[Read], T]) -> T:
     """Check a read that has just ended against all that it was promised."""
     if not clocks_were_right(user.run):     # They may have gone wrong during the read.
         read = replace(read, snapshot=Read.snapshot)
