@@ -179,7 +179,8 @@ def _as_text(column: ColumnSchema, value: Any) -> str:
         return bytes(value).decode("utf-8", "surrogateescape")
     if isinstance(value, UUID):
         return str(value)
-    if isinstance(value, dict | list) and not column.is_key:    # For a key, these hold the values of its columns.
+    # For a key, these hold the values of its columns.
+    if isinstance(value, dict | frozendict | list) and not column.is_key:
         return json_text(value)
     raise TypeError("is not a str")
 

@@ -213,7 +213,7 @@ def _constant(default: Any, factory: Any) -> tuple[Any, Any]:
     """Return a field's `default` and `factory`."""
     if factory is None:
         return default, None
-    is_empty = (typing.get_origin(factory) or factory) in (list, dict, set, frozenset, tuple)
+    is_empty = (typing.get_origin(factory) or factory) in (list, dict, frozendict, set, frozenset, tuple)
     return (factory(), None) if is_empty else (None, factory)
 
 
@@ -257,8 +257,8 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
     if cls is tuple or cls in _LISTS:
         return FieldType("list", _LISTS.get(cls, tuple), parts or (ANY,))
     if issubclass(cls, abc.Mapping):
-        return FieldType("dict", cls if cls in (Counter, OrderedDict) or hasattr(cls, "__total__") else dict,
-                         parts if len(parts) == 2 else (ANY, ANY))
+        is_kept = cls in (Counter, OrderedDict, frozendict) or hasattr(cls, "__total__")
+        return FieldType("dict", cls if is_kept else dict, parts if len(parts) == 2 else (ANY, ANY))
     if hasattr(cls, "get_secret_value") and not issubclass(cls, str):
         return FieldType("secret", cls, parts or (_secret_type(cls),))
     if cls.__module__.startswith("pydantic."):

@@ -52,7 +52,7 @@ def stored_value(field: Field, value: Any, owner: Any = None) -> Any:
             value = kind.cls(value)
         if isinstance(value, enum.Enum):
             return value.value
-        if isinstance(value, dict | list) and not is_lenient:
+        if isinstance(value, dict | frozendict | list) and not is_lenient:
             require_resolved(field.name, kind)
             raise ValueError("it would be read back as text, because the field is not annotated as a dict or a list")
         if kind.form == "text" and not issubclass(kind.cls, COLUMN_VALUES):

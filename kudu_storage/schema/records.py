@@ -92,7 +92,7 @@ def _is_row(first: object, schema: Schema) -> bool:
     """Whether a list's first item is a row. kudu-python takes a time as its text and its format."""
     if isinstance(first, tuple) and schema.columns[0].type.name == "UNIXTIME_MICROS":
         return not (len(first) == 2 and all(isinstance(part, str) for part in first))
-    return isinstance(first, dict | tuple) or is_object(first)
+    return isinstance(first, dict | frozendict | tuple) or is_object(first)
 
 
 def key_by_name(key: Any, schema: Schema) -> Any:

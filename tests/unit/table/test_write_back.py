@@ -389,3 +389,19 @@ def test_a_stored_key_is_left_out_if_it_would_hide_a_change(create):
     found.items[0].sku = "b"
     carts.update(found)
     assert carts.get(1)["items"] == '[{"sku":"b"}]'
+
+
+def test_a_frozendict_is_read_as_one_and_stored_as_a_dict(create):
+    @dataclasses.dataclass(frozen=True)
+    class Stock:
+        id: int
+        counts: frozendict[str, int] = dataclasses.field(default_factory=frozendict)
+
+    stocks = create(Stock)
+    stocks.insert_many([Stock(1, frozendict(b=1, a=2)), frozendict(id=2, counts=frozendict(b=1, a=2))])
+    stocks.insert({"id": 3})
+    assert [row["counts"] for row in stocks.to_rows()] == ['{"a":2,"b":1}'] * 2 + ["{}"]
+    found = stocks.get_object(Stock, 1)
+    assert {found} == {Stock(1, frozendict(a=2, b=1))}
+    stocks.update(dataclasses.replace(found, counts=found.counts | {"c": 3}))
+    assert stocks.get_object(Stock, 1).counts == frozendict(a=2, b=1, c=3)
