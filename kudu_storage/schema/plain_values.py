@@ -121,7 +121,10 @@ def _of_datetime64(value: Any) -> Any:
     if value != value:              # NaT
         return None
     is_fine = value.dtype.name.endswith(("[ns]", "[ps]", "[fs]", "[as]"))
-    micros = value.astype("datetime64[us]")     # It wraps around for a very distant day.
+    try:
+        micros = value.astype("datetime64[us]")
+    except OverflowError:       # For such a distant day, older releases of numpy wrap around instead.
+        raise ValueError(OUTSIDE_CALENDAR) from None
     if micros.astype(value.dtype) != value:
         raise ValueError(f"{LOSES_DIGITS}: times have microseconds" if is_fine else OUTSIDE_CALENDAR)
     if not isinstance(found := micros.item(), datetime.datetime):
