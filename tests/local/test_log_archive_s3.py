@@ -171,21 +171,22 @@ def test_closing_waits_for_a_store_that_needs_six_seconds_for_a_request(tmp_path
 
 
 FORKING_WHILE_IDLE = """
-import atexit, os, sys
+import atexit, ctypes, os, sys
 from kudu_storage import Log
 parent = os.getpid()
 atexit.register(lambda: os.getpid() == parent or print(pyarrow.fs.FileSystem.from_uri(sys.argv[1])[0].type_name))
 import pyarrow.fs
 with Log.open("log", create=True, archive=sys.argv[1]) as log:
     log.append(b"x")
-if not os.fork():
+if not (os.fork() if sys.argv[2] == "hooks" else ctypes.PyDLL(None).fork()):
     sys.exit(7)
 print(os.waitstatus_to_exitcode(os.wait()[1]))
 """
 
 
-def test_no_child_shuts_down_the_sdk_whose_threads_are_its_parents(tmp_path, address):
-    done = subprocess.run([sys.executable, "-c", FORKING_WHILE_IDLE, address], cwd=tmp_path, text=True,
+@pytest.mark.parametrize("fork", ["hooks", "no hooks"])
+def test_no_child_shuts_down_the_sdk_whose_threads_are_its_parents(tmp_path, address, fork):
+    done = subprocess.run([sys.executable, "-c", FORKING_WHILE_IDLE, address, fork], cwd=tmp_path, text=True,
                           capture_output=True, timeout=60, check=True)
     assert done.stdout == "s3\n7\n", done.stderr
 

@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kudu_storage.process.forks import after_fork_in_child, around_fork_in_parent, notice_fork
+from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.unpatched import original
 
 _FORK_PATIENCE_S: Final = 2.0       # from the beginning of a request, so that a silent store delays few forks
@@ -92,7 +93,11 @@ def _watch_forks() -> None:
     # The handler that was registered last runs first. Those of on_exit() get the exit status.
     _in_child[:] = (functools.partial(libc.on_exit, libc._exit, None),
                     functools.partial(libc["__cxa_atexit"], libc.fflush, None, None))
-    atexit.register(_skip_shutdown_in_child, os.getpid())       # It runs before pyarrow's function.
+    # pyarrow's function would run in children too, and once `atexit` has begun, it is too late to unregister it.
+    module = sys.modules["pyarrow.fs"]
+    if (shut_down := getattr(module, "ensure_s3_finalized", None)) is not None:     # A build may lack S3.
+        atexit.unregister(shut_down)
+        Finalizer(module, _end_sdk, shut_down, os.getpid())
     around_fork_in_parent(_before_fork, lambda: _forking.discard(_thread.get_ident()))
 
 
@@ -113,11 +118,12 @@ def _abandon_parent() -> None:
         _inherited.add(one)
 
 
-def _skip_shutdown_in_child(parent_pid: int) -> None:
-    """Keep a child from shutting down its parent's AWS SDK, which would join threads that it lacks (B4)."""
-    if os.getpid() != parent_pid:
+def _end_sdk(shut_down: Callable[[], None], parent_pid: int) -> None:
+    """Shut the AWS SDK down at exit, except in a child, where that would join threads that it lacks (B4)."""
+    if os.getpid() == parent_pid:
+        shut_down()
+    else:
         notice_fork()       # for a fork without Python's hooks
-        atexit.unregister(sys.modules["pyarrow.fs"].ensure_s3_finalized)
 
 
 after_fork_in_child(_abandon_parent)

@@ -537,7 +537,7 @@ class LogArchive(ArchivePort):
 
 @functools.cache
 def _register_exit() -> None:
-    """Run before pyarrow's `atexit` function, which ends its stores before logs that were left open are closed."""
+    """Run before pyarrow's stores are shut down, which may happen before logs that were left open are closed."""
     atexit.register(_finish_object_stores)
 
 
