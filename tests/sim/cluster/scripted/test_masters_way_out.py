@@ -54,6 +54,11 @@ def cluster():
     return three_and_three(flush_threshold_secs=5)
 
 
+def wait_for_registrations(client):
+    """A master that has just started refuses new tables until the tablet servers' next heartbeats, as Kudu's does."""
+    wait_until(lambda: len(client.list_tablet_servers()) == 3)
+
+
 class Scene:
     """A cluster on tight disks, and a table whose comment counts the acknowledged changes of the catalog."""
 
@@ -388,6 +393,7 @@ def test_new_masters_wait_for_a_late_one(cluster, order):
     cluster.restart(late, wait=False)
     time.sleep(60)
     cluster.restart(second, wait=False)
+    wait_for_registrations(cluster.connect())
     scene = Scene(cluster)
     assert not scene.go_on(*cluster.masters)
 
@@ -404,4 +410,5 @@ def test_tablet_servers_return_to_a_master_whose_name_has_led_to_another_for_a_m
     scene.start(master)
     cluster.restart(other, wait=False)
     assert not scene.go_on(master)
+    wait_for_registrations(scene.client)
     create_table(scene.client, "u", {"id": "int64 key"}, replicas=3)
