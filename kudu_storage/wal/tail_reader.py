@@ -104,7 +104,9 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
     def _beginning(self, log: FollowedLog) -> tuple[int, int]:
         """Return the number of truncations so far, and the first index, which may follow unacknowledged entries."""
         log.require_open()
-        return log.reading.truncations.count, log.start_index(self._from_index, log.writer.state["next_index"] - 1)
+        truncation_count, state = log.reading.truncations.count, log.writer.state
+        # While this process writes to a shared log, its next index does not follow the other processes' appends.
+        return truncation_count, log.start_index(self._from_index, max(state["next_index"] - 1, state["written_index"]))
 
     def _is_there(self, log: FollowedLog) -> bool:
         """Whether the next entry is acknowledged.
