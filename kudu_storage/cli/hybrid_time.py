@@ -16,8 +16,8 @@ _YEAR_2000: Final = from_micros(946_684_800_000_000)
 _NUMBER_CAUSE: Final = "a number is a hybrid time, not Unix time or a date"
 # Python would take any character for the separator, and so the offset in 2026-11-23+02:00 for a time of day.
 _DATE: Final = re.compile(r"\d{4}-?(\d\d-?\d\d|W\d\d-?\d)([Tt _]\d.*)?")
-# Python reads 14.59 as 14:00:00.59, and 14-15 as 14:00 with an offset.
-_MISREAD_MINUTES: Final = re.compile(r"[Tt _]\d\d((:?\d\d)?[.,]|-\d\d$)")
+# Python reads 14-15 as 14:00 with an offset.
+_MISREAD_MINUTES: Final = re.compile(r"[Tt _]\d\d-\d\d$")
 
 
 def is_clear_form(text: str) -> bool:

@@ -7,6 +7,7 @@ import sys
 from datetime import datetime
 from pathlib import Path
 
+import click
 import pytest
 from support.models.backed_up_service import Service, flip, moment
 
@@ -173,8 +174,11 @@ def test_the_lag_includes_another_log_in_an_emptied_directory():
 
 
 def test_minutes_without_a_colon_are_doubted():
-    times = ["14.59Z", "14:59.24Z", "14-15", "14:59:24.5Z", "145924,5Z", "14:59-05", "14-05:00"]
-    assert [time for time in times if TimeAsGiven().convert(f"2026-11-23 {time}", None, None).doubt()] == times[:3]
+    times = ["14-15", "14:59:24.5Z", "145924,5Z", "14:59-05", "14-05:00"]
+    assert [time for time in times if TimeAsGiven().convert(f"2026-11-23 {time}", None, None).doubt()] == times[:1]
+    for time in "14.59Z", "14:59.24Z":
+        with pytest.raises(click.BadParameter, match="a time such as"):
+            TimeAsGiven().convert(f"2026-11-23 {time}", None, None)
 
 
 def test_a_new_table_may_have_the_former_name_of_another():
