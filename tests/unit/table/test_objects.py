@@ -122,7 +122,7 @@ def test_a_model_that_a_read_would_change_or_reject_is_refused(pydantic, create)
     for annotation, value in [
             (list[float | Decimal], [Decimal("0.1")]), (list[Color | int], [Color.RED]), (dict[str, Any], {"a": ONE}),
             ((str, pydantic.Field("", min_length=1)), None),
-            (Annotated[str, pydantic.AfterValidator("({})".format)], "a")]:
+            (Annotated[str, pydantic.AfterValidator(lambda text: f"({text})")], "a")]:
         model = pydantic.create_model("One", id=int, v=annotation)(id=1, **({"v": value} if value else {}))
         with pytest.raises(InvalidArgument, match="would not be read back"):
             tablet.insert(model)

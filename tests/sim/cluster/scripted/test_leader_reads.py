@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from support.commands import succeeds
+from support.commands import run_ours
 from support.servers.counters import Counter, create_counter
 from support.waiting import wait_until
 
@@ -43,8 +43,10 @@ def hand_over(cluster, table):
 
     def has_moved():
         if cluster.leader(table) is not successor:
-            succeeds("tablet", "leader_step_down", cluster.master_addresses, tablet_id_of(table),
-                     f"--new_leader_uuid={successor.uuid}")
+            done = run_ours("tablet", "leader_step_down", cluster.master_addresses, tablet_id_of(table),
+                            f"--new_leader_uuid={successor.uuid}")
+            # The transfer of the last try lasts for an election timeout if the successor is still catching up.
+            assert done.returncode == 0 or "a leadership transfer is in progress" in done.stderr, done.stderr
         return cluster.leader(table) is successor
 
     wait_until(has_moved, "another leader")
