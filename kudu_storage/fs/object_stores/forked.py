@@ -95,7 +95,7 @@ def _watch_forks() -> None:
                     functools.partial(libc["__cxa_atexit"], libc.fflush, None, None))
     # pyarrow's function would run in children too, and once `atexit` has begun, it is too late to unregister it.
     module = sys.modules["pyarrow.fs"]
-    if (shut_down := getattr(module, "ensure_s3_finalized", None)) is not None:     # A build may lack S3.
+    if (shut_down := getattr(module, "ensure_s3_finalized", None)) is not None:     # Some builds of pyarrow lack it.
         atexit.unregister(shut_down)
         Finalizer(module, _end_sdk, shut_down, os.getpid())
     around_fork_in_parent(_before_fork, lambda: _forking.discard(_thread.get_ident()))
