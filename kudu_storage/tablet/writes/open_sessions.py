@@ -29,7 +29,7 @@ class Unfinished:
     """The operations of closed sessions that did not succeed, and that no call has reported."""
 
     unwritten_count: int = 0
-    in_doubt_count: int = 0         # They were sent, and may or may not be in the log.
+    in_doubt_count: int = 0         # They were sent, and may or may not take effect.
     rejected: list[RowErrors] = field(default_factory=list)
 
     def add(self, other: Unfinished) -> None:

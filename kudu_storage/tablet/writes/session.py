@@ -419,8 +419,9 @@ class Session(NewOperations[WriteOperation]):
                     self._raise_row_errors()
                 except RowErrors as error:
                     unfinished.rejected.append(error)
+                # Also a batch that is in the log is in doubt until it is applied, which may reject its rows.
                 unfinished.in_doubt_count = sum(sent.batch.count for sent in tuple(self._sent)
-                                                if sent.is_in_doubt and not sent.is_known_to_caller)
+                                                if not (sent.is_lost or sent.is_known_to_caller))
             unfinished.unwritten_count = self.end()
         return unfinished
 

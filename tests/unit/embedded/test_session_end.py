@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import gc
 import logging
 import subprocess
 import sys
@@ -155,6 +156,28 @@ def test_background_row_errors_are_reported_when_the_session_is_dropped(tmp_path
         tablet.new_session("background").apply(tablet.new_insert({"id": 1}))
         asyncio.run(until(lambda: "1 row operations were rejected" in caplog.text))
     assert "their session was garbage collected" in caplog.text
+
+
+def test_a_session_that_is_dropped_after_a_cancelled_flush_reports_its_rows(tmp_path: Path,
+                                                                            caplog: pytest.LogCaptureFixture) -> None:
+    async def cancel_flush(session: Session) -> None:
+        disk.hold("sync")
+        flush = asyncio.create_task(session.flush_async())
+        await until(lambda: disk.waiting)
+        flush.cancel()
+        await asyncio.wait([flush])
+        disk.release()
+        await until(lambda: tablet.log.durable.index > durable_index)
+
+    disk = RecordingDisk()
+    with Tablet.create(tmp_path / "t", schema(), disk=disk) as tablet:
+        tablet.insert({"id": 1})
+        durable_index, session = tablet.log.durable.index, tablet.new_session()
+        session.apply(tablet.new_insert({"id": 1}))
+        asyncio.run(cancel_flush(session))
+        del session
+        gc.collect()
+        assert "1 row operations of a session may or may not have been written" in caplog.text
 
 
 @pytest.mark.parametrize("ends", ["session", "tablet"])
