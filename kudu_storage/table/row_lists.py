@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
-from kudu_storage._native.rows.request import plain_cells
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError, RowError, RowErrors, WrongType
 from kudu_storage.schema.records import is_object
@@ -34,7 +33,7 @@ class RowList:
         self.requests: list[RowRequest] = []
         self._unchanged: list[WriteOperation] = []      # the updates of objects that are as they were read
         self._is_alone = False
-        self._encoded_count = self.written_count = 0
+        self._row_count = self.written_count = 0
         self._errors: list[RowError] = []
 
     @classmethod
@@ -45,32 +44,36 @@ class RowList:
         return rows
 
     def encoding(self) -> Iterator[None]:
-        """Add the records to the requests, one in each step. Raises what a write of a row alone would raise for its
+        """Add the records to the requests, in short steps. Raises what a write of a row alone would raise for its
         values.
         """
-        table, kind, is_delete = self._table, int(self._kind), self._kind is RowOp.DELETE
+        table, kind, requests = self._table, int(self._kind), self.requests
+        records = map(key_as_record, self.records) if self._kind is RowOp.DELETE else iter(self.records)
         may_alter = isinstance(self.records, Iterator)      # Its code may change the schema between two rows.
-        room = 0        # how many more rows the last request takes without an operation for each
-        for record in self.records:
+        following = iter(()) if may_alter else records
+        for record in records:
             try:
-                if is_delete:
-                    record = key_as_record(record)
-                if (room and (last := self.requests[-1]).batch.size_bytes < _REQUEST_BYTES_MAX
-                        and not (may_alter and table._write_schema is not last.schema)
-                        and (cells := plain_cells(record, last.schema)) is not None):
-                    last.batch.add(kind, cells)
-                    last.kinds.append(kind)
-                    room -= 1
-                elif (operation := table._checked_operation(self._kind, record))._is_needless:
-                    self._unchanged.append(operation)
+                last = requests[-1] if requests and table._takes_plain_rows else None
+                if last is None or (may_alter and table._write_schema is not last.schema):
+                    self._add_record(record)
                 else:
-                    self._add(operation)
-                    room = _REQUEST_ROWS_MAX - len(self.requests[-1].kinds) if table._takes_plain_rows else 0
+                    for left in last.batch.add_plain(kind, record, following, last.schema, last.kinds,
+                                                     _REQUEST_ROWS_MAX, _REQUEST_BYTES_MAX):
+                        self._add_record(left)
             except Exception as error:
-                error.add_note(f"This concerns the row at index {self._encoded_count}. No row was written.")
+                error.add_note(f"This concerns the row at index {self._count_encoded()}. No row was written.")
                 raise
-            self._encoded_count += 1
             yield
+        self._row_count = self._count_encoded()
+
+    def _count_encoded(self) -> int:
+        return len(self._unchanged) + sum(len(request.kinds) for request in self.requests)
+
+    def _add_record(self, record: Any) -> None:
+        if (operation := self._table._checked_operation(self._kind, record))._is_needless:
+            self._unchanged.append(operation)
+        else:
+            self._add(operation)
 
     def _add(self, operation: WriteOperation) -> None:
         last, schema = self.requests[-1] if self.requests else None, operation.schema
@@ -101,7 +104,7 @@ class RowList:
             yield
         except KuduStorageError as error:
             if self.written_count:
-                error.intact = f"at least {self.written_count} of {self._encoded_count} rows were written"
+                error.intact = f"at least {self.written_count} of {self._row_count} rows were written"
             raise
         if self._errors:
             raise RowErrors(self._errors, len(self._errors))

@@ -49,7 +49,7 @@ RECORDED = {
     "replicated write": Counts(49946, 6918),
     "heartbeat interval with one write": Counts(182730, 5014),
     "row": Counts(2053, 129),
-    "list": Counts(2257, 2),
+    "list": Counts(241, 2),
     "cells of a client's row": Counts(54, 0),
     "frame": Counts(70, 2),
     "lookup": Counts(7172, 0),

@@ -1,4 +1,4 @@
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from kudu_storage._native.wal.writer import Append, LogWriter
@@ -29,6 +29,13 @@ class RowBatch:
         """One operation. `cells`: a value, None for NULL or UNSET, by column; as many as wanted, the rest is unset.
 
         Raises InvalidArgument naming the column; then nothing was added.
+        """
+    def add_plain(self, op: int, record: object, following: Iterator[object], schema: Schema, kinds: list[int],
+                  count_max: int, size_bytes_max: int) -> tuple[object, ...]:
+        """Add an operation for a record and for those that follow it, and append `op` to `kinds` for each.
+
+        This stops at a record for which plain_cells() has no cells, when the batch has reached one of the limits, or
+        after 16 KiB. Returns the record at which it stopped, or nothing if it has added all. Raises as add().
         """
     def encoded(self) -> tuple[int, bytes, bytes]:
         """Return the number of operations, and the two byte strings of their RowOperationsPB."""

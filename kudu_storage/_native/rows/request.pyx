@@ -9,6 +9,8 @@ cdef enum:
     OP_WRITE = 3
     # To let go of the interpreter's lock and ask for it back can take longer than to copy less than this.
     COPIED_AT_ONCE_BYTES = 64 << 10
+    # An event loop and other threads wait while this much is encoded.
+    ADDED_AT_ONCE_BYTES = 16 << 10
 
 cdef inline uint8_t* _put_field(uint8_t* out, uint8_t tag, const uint8_t* data, size_t size) noexcept nogil:
     out[0] = tag
@@ -118,6 +120,7 @@ def plain_cells(record, schema):
 
 
 cdef object _COPIED = object()      # in place of a schema: empty_copy() describes the columns
+cdef object _END = object()
 
 
 cdef class RowBatch:
@@ -284,6 +287,18 @@ cdef class RowBatch:
 
     def add(self, int32_t op, cells not None):
         self._add(op, cells)
+
+    def add_plain(self, int32_t op, record, following, schema, list kinds not None, int64_t count_max,
+                  size_t size_bytes_max):
+        size_bytes_max = min(size_bytes_max, self.rows.size + self.indirect.size + ADDED_AT_ONCE_BYTES)
+        while self.count < count_max and self.rows.size + self.indirect.size < size_bytes_max:
+            if (cells := plain_cells(record, schema)) is None:
+                break
+            self._add(op, cells)
+            kinds.append(op)
+            if (record := next(following, _END)) is _END:
+                return ()
+        return (record,)
 
     def mark(self):
         return self.count, <Py_ssize_t> self.rows.size, <Py_ssize_t> self.indirect.size

@@ -2,12 +2,14 @@
 from __future__ import annotations
 
 import collections
+import itertools
 
 import pytest
 
 from kudu_storage import Tablet, schema_of
 from kudu_storage._native.rows.request import UNSET
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RowErrors
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table import row_lists
 
 SCHEMA = schema_of({"a": "int32 key", "b": "string key", "n": "int8", "x": "double"})
@@ -57,6 +59,37 @@ def test_plain_rows_keep_to_the_limits_of_a_request(tablets, monkeypatch, limit)
         tablet.insert_many([(key, "b") for key in range(10)])
     assert [error.key for error in caught.value.errors] == [{"a": 4, "b": "b"}]
     assert (tablet.log.last.index - first, tablet.count()) == (4, 10)
+
+
+def long_list():
+    """Runs of plain rows that are longer than one step of the encoding, between other records."""
+    return [[key, "b"] if key % 1000 == 999 else (key, "b") for key in range(3000)]
+
+
+@pytest.mark.parametrize("given_as", [list, iter])
+def test_each_row_of_a_long_list_is_written_once(tablets, given_as):
+    tablet, _ = tablets
+    assert tablet.insert_many(given_as(long_list())) == 3000
+    assert tablet.delete_many(given_as(long_list()[1:-1])) == 2998
+    assert sorted(row["a"] for row in tablet.to_rows()) == [0, 2999]
+
+
+@pytest.mark.parametrize("given_as", [list, iter])
+@pytest.mark.parametrize("wrong", [(-1, "b", 128), (-1,), UNSET])
+@pytest.mark.parametrize("index", [0, 1, 1000, 2500, 3000])
+def test_an_error_names_the_index_of_its_row(tablets, given_as, wrong, index):
+    tablet, _ = tablets
+    records = long_list()
+    records.insert(index, wrong)
+    with pytest.raises(KuduStorageError, match=f"the row at index {index}\\. No row was written"):
+        tablet.insert_many(given_as(records))
+    assert tablet.count() == 0
+
+
+def test_an_event_loop_gets_its_turns_while_plain_rows_are_encoded(tablets):
+    rows = row_lists.RowList(tablets[0], RowOp.INSERT, [(key, "b" * 1000) for key in range(1000)])
+    sizes = [0, *(rows.requests[0].batch.size_bytes for _ in rows.encoding())]
+    assert max(after - before for before, after in itertools.pairwise(sizes)) < 20_000
 
 
 def test_the_rows_of_an_iterator_are_matched_with_the_columns_of_their_moment(tablets):
