@@ -2,7 +2,7 @@
 
     python tests/upstream/engines.py [--engine real] [--keep DIR] trino|flink...
 
-Needs Java 17 and mvn, which downloads the engines. Exits with 1 if a recipe fails.
+Needs Java, for Trino in version 17, and mvn, which downloads the engines. Exits with 1 if a recipe fails.
 """
 from __future__ import annotations
 
