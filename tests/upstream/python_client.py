@@ -3,7 +3,7 @@
     KUDU_SRC=/path/to/kudu python tests/upstream/python_client.py [--real] [--faults] [ARGUMENTS OF PYTEST]
 
 KUDU_SRC is a checkout of Kudu at the tag of the release that .ci/fetch-kudu fetches: the tests are read from there, and
-`import kudu` in them is `import kudu_storage.client as kudu`. They need pytz and six, and some need pandas below 3.
+`import kudu` in them is `import kudu_storage.client as kudu`. They need pandas, pytz and six.
 With `--real` the servers are Kudu's. With `--faults` tables get three replicas, and a server is
 killed or paused every few seconds.
 """
