@@ -7,6 +7,7 @@ import json
 import os
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from support.tablet.maintained import (
     tablet,
 )
 from support.thread_limit import thread_limit
+from support.waiting import wait_until
 
 import kudu_storage.tablet.scheduler as scheduler_module
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
@@ -476,27 +478,26 @@ def test_a_wake_up_is_never_lost(threaded: Scheduler, clock: ManualClock) -> Non
 
 
 def test_the_thread_outlives_errors_of_every_kind(threaded: Scheduler, clock: ManualClock) -> None:
-    ran = threading.Semaphore(0)
     errors: list[Exception] = [DiskError("a disk"), ValueError("a bug"), MemoryError(), RecursionError()]
 
     def run(_: Action) -> bool:
-        clock.time += 1000
-        ran.release()
         if errors:
             raise errors.pop()
         one.current = IDLE
         return True
 
+    def has_counted(done: int, failed: int) -> bool:
+        totals = threaded.stats()["totals"].get("flush_memrowset")
+        return totals is not None and (totals["done"], totals["failed"]) == (done, failed)
+
     one = FakeTablet(OLD, run)
     threaded.register(one)
-    for _ in range(5):
+    for failed in range(1, 5):
+        wait_until(partial(has_counted, 0, failed))     # The delay of the retry begins when the failure is counted.
         clock.time += 1000
         threaded.wake()
-        assert ran.acquire(timeout=WAIT_S)
-        assert clock.waiting.acquire(timeout=WAIT_S)
+    wait_until(partial(has_counted, 1, 4))
     threaded.unregister(one)
-    totals = threaded.stats()["totals"]["flush_memrowset"]
-    assert (totals["done"], totals["failed"]) == (1, 4)
 
 
 def test_the_thread_outlives_a_choice_that_cannot_be_made(clock: ManualClock) -> None:
