@@ -1,10 +1,10 @@
 """Runs every benchmark command of bench/README.md in turn, so that all its figures come from one commit and machine.
 
-    pip install lmdb numpy polars rocksdict tpchgen-cli
     python bench published OUT --ycsb YCSB [--only TEXT...]
 
 Each command's output goes to a file in OUT. A command whose file is there already is skipped, so an interrupted run can
-be continued. It takes 75 to 105 minutes, and needs etcd, go-dqlite, a JDK and Maven. `cluster.ycsb` explains YCSB.
+be continued. It takes 75 to 105 minutes, and needs the peers that the page lists, a JDK and Maven.
+`cluster.ycsb` explains YCSB.
 """
 from __future__ import annotations
 

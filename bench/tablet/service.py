@@ -1,6 +1,5 @@
 """The single operations of a service on an embedded tablet, beside SQLite, LMDB, RocksDB and an earlier release.
 
-    pip install lmdb rocksdict
     python bench tablet.service [--rounds 9] [--earlier DIRECTORY] [--peers sqlite lmdb rocksdb] [--dir DIR]
 
 Each side has a process, and the processes take turns. A turn loads 100,000 rows of an INT64 key, an INT32 and a string
@@ -9,8 +8,8 @@ time for each call, in all threads. Their ratios are formed within each round, s
 
 No side syncs, except in the last two rows: there a writer pauses for 1 to 9 ms after each durable insert. Only the
 tablet counts its syncs. LMDB and RocksDB pack and unpack their rows with `struct`, and RocksDB's insert does not check
-that its key is new. A release without `get_range()` reads ranges and pages with a scanner. Nine rounds take about two
-minutes.
+that its key is new. A release without `get_range()` reads ranges and pages with a scanner. Nine rounds take about a
+minute. bench/README.md says how to install the peers.
 """
 from __future__ import annotations
 
@@ -290,7 +289,7 @@ def main() -> None:
     if given.earlier and not any(given.earlier.glob("kudu_storage/**/*.so")):
         parser.error(f"{given.earlier} has no built package kudu_storage")
     if missing := [PEER_MODULES[peer] for peer in given.peers if importlib.util.find_spec(PEER_MODULES[peer]) is None]:
-        parser.error(f"pip install {' '.join(missing)}, or name fewer --peers")
+        parser.error(f"install {' and '.join(missing)} as bench/README.md says, or name fewer --peers")
     tablets = ["ours", "earlier"] if given.earlier else ["ours"]
     rounds = take_turns([*tablets, *dict.fromkeys(given.peers)], given.rounds, given.earlier, given.dir)
     syncs = {side: [figures.pop(SYNCS) for figures in rounds[side]] for side in rounds}

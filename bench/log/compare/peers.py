@@ -352,7 +352,7 @@ def missing(name: str) -> str | None:
     try:
         found = importlib.import_module(module)
     except ImportError as error:
-        return f"not built: {error}" if attribute else f"not installed (pip install {module})"
+        return f"not built: {error}" if attribute else f"{module} is not installed; see bench/README.md"
     return None if not attribute or hasattr(found, attribute) else f"not built: {module} has no {attribute}"
 
 
