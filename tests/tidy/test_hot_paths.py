@@ -49,7 +49,7 @@ RECORDED = {
     "replicated write": Counts(49946, 6918),
     "heartbeat interval with one write": Counts(182730, 5014),
     "row": Counts(2053, 129),
-    "list": Counts(241, 2),
+    "list": Counts(129, 2),
     "cells of a client's row": Counts(54, 0),
     "frame": Counts(70, 2),
     "lookup": Counts(7172, 0),
@@ -159,6 +159,7 @@ def test_a_row_of_all_types(tmp_path):
 
 def test_a_list_of_rows(tablet):
     rows = [(key, "name") if key % 2 else {"id": key, "name": "name"} for key in range(OPERATIONS)]
+    tablet.upsert_many(rows)        # The first call fills the caches of isinstance(), unless an import has.
     with as_recorded("list"):
         tablet.upsert_many(rows)
 
