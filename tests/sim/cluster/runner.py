@@ -55,6 +55,7 @@ def worker_environment(product: Path | None = None) -> dict[str, str]:
     path = (*([product] if product else []), Path(kudu_storage.__file__).parents[1], TESTS)
     return {**preloading_environment(), "PYTHONPATH": os.pathsep.join(map(str, path)), "PYTHONSAFEPATH": "1",
             "PYTHONHASHSEED": "0", "PYTHONUTF8": "1", "TZ": "UTC", "ARROW_DEFAULT_MEMORY_POOL": "system",
+            "JE_ARROW_MALLOC_CONF": "background_thread:false",      # The worker forks, so it must have no other thread.
             "OMP_NUM_THREADS": "2", "KUDU_USER_NAME": "kudu"}
 
 
