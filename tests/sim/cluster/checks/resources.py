@@ -189,12 +189,12 @@ def _wasted_in_tablet(server: Any, tablet: Any) -> Iterator[str]:
 # -- leaks -------------------------------------------------------------------------------------------------------------
 @check(order=520)
 def servers_leak_nothing(run: Run) -> None:
-    _eventually_none(run, lambda server: [*_probe_all(server, _leaked_objects), *_leaked_descriptors(run, server)])
+    _eventually_none(run, lambda server: [*_probe_all(server, _leaked_objects, len(run.cluster.masters)),
+                                          *_leaked_descriptors(run, server)])
 
 
-def _leaked_objects(server: Any) -> list[str]:
+def _leaked_objects(server: Any, master_count: int) -> list[str]:
     codes = Counter(task.get_coro().cr_code for task in asyncio.all_tasks())
-    master_count = 0 if isinstance(server, Master) else len(server.flags.items_of("tserver_master_addrs"))
     tasks = [code.co_qualname for code, count in codes.items() if (module := Path(code.co_filename).stem)
              not in _PERMANENT_TASK_MODULES or count > (master_count if module == "heartbeats" else 1)]
     owner = server.catalog_manager if isinstance(server, Master) else server
