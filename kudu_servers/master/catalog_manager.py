@@ -185,6 +185,8 @@ class CatalogManager:
         parts.push_async_callback(self._source.close)
         parts.push_async_callback(self.manager.close)
         base.serve(self._source.service(), Callers.SERVERS)
+        if self.group.are_seeds:
+            base.serve(self._relocation.service(), Callers.SERVERS)
 
     def _find(self, files: ReplicaFiles) -> dict[str, Stored]:
         found = files.find_all()

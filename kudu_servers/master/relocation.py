@@ -3,8 +3,8 @@
  M1  A master whose configuration has another address for it may be a copy of one that still runs there. It starts no
      election, and does not change that address, while another process with its UUID responds.
  M2  A master that has moved has the leader write its address into the configuration.
- M3  If a majority has moved, there is no leader for that. So each master looks for its peers at the seeds, and calls
-     them there until the configuration has their addresses.
+ M3  If no majority is left at the configuration's addresses, no leader can do that. So each master looks for its peers
+     at the seeds and at the addresses that they announce, and calls them there until the configuration has those.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
@@ -23,7 +23,10 @@ from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.errors import RpcError
 from kudu_storage.former_names import logger_name
+from kudu_storage.protos import pb
+from kudu_storage.rpc.services import Request, Service, parse_message
 
+_SERVICE: Final = "kudu_storage.RelocationService"
 _TICK_S: Final = 0.5
 _log = logging.getLogger(logger_name(__name__))
 
@@ -34,6 +37,15 @@ class Relocation:
     def __init__(self, base: ServerBase, group: Group) -> None:
         self._base, self._group = base, group
         self.trouble: str | None = None
+        self._unvisited: set[str] = set()       # The addresses that peers have announced since the last survey began.
+
+    def service(self) -> Service:
+        def announce_address(request: Request) -> bytes:
+            address = parse_message(pb.AnnounceAddressRequestPB, request).rpc_addr
+            self._unvisited.add(join_address(address.host, address.port))
+            return b""
+
+        return Service(_SERVICE, {"AnnounceAddress": announce_address})
 
     def has_moved(self, members: Mapping[str, str]) -> bool:
         """Whether a configuration, given as addresses by UUID, has another address for this master."""
@@ -50,12 +62,14 @@ class Relocation:
             if (tablet := manager.find(MASTERS_TABLET)) is not None:
                 members = {peer.peer_id: peer.address for peer in tablet.member.raft.state.configs.active.peers}
                 if not tablet.member.leader or self.has_moved(members) or manager.host.awaits_master \
-                        or self._base.endpoint.peers.announced:
+                        or self._unvisited or self._base.endpoint.peers.announced:
                     await self._update(manager, members)
             await asyncio.sleep(_TICK_S)
 
     async def _update(self, manager: TabletManager, members: Mapping[str, str]) -> None:
-        survey = await take_survey(self._base, self._group, [*members.values(), *self._group.listed])
+        announced = sorted({*self._unvisited, *self._base.endpoint.peers.announced.values()})
+        self._unvisited.clear()
+        survey = await take_survey(self._base, self._group, [*members.values(), *self._group.listed, *announced])
         if self.has_moved(members):
             self._note_rival(survey)
         if self.trouble is None:
@@ -64,6 +78,7 @@ class Relocation:
                 manager.allow_elections()
             if self.has_moved(members):
                 await self._ask_for_new_address(survey)
+                await self._announce_address(survey, members)
 
     def _note_rival(self, survey: Survey) -> None:
         """Note another process with this master's UUID, beside which it must start no election (M1)."""
@@ -93,3 +108,10 @@ class Relocation:
                     server={"permanent_uuid": me, "last_known_addr": host_port(self._address)})
                 if not response.HasField("error"):
                     _log.info("the masters' Raft configuration now has this master's address %s", self._address)
+
+    async def _announce_address(self, survey: Survey, members: Mapping[str, str]) -> None:
+        """Tell the peers, whose seeds may lack the address, and whose logs may let only them win an election (M3)."""
+        for one in survey.masters:
+            if one.uuid.decode("latin-1") in members.keys() - {self._base.uuid}:
+                with contextlib.suppress(RpcError):
+                    await self._group.ask(one.address, _SERVICE, "AnnounceAddress", rpc_addr=host_port(self._address))

@@ -14,7 +14,7 @@ from support.rpc.dated_certificates import dated, rpc_flags
 from kudu_servers import Node
 from kudu_storage.errors import InvalidArgument, Timeout
 from sim.cluster.local_cluster import Machines
-from sim.cluster.nodes import FLAGS, commands_in
+from sim.cluster.nodes import FLAGS, SCHEMA, commands_in
 from sim.cluster.scripted.test_masters_way_out import cases
 from sim.cluster.scripted.test_nodes_way_out import Scene
 from sim.cluster.world import note
@@ -123,6 +123,25 @@ def test_a_node_changes_its_address_with_a_fault_in_the_middle(fault, victim, de
     advised = scene.go_on(struck, node)
     # An empty node at a new address is a new node.
     assert not advised or ((fault, victim) == (wipe, "moved") and advised == ["node remove", "node add"])
+
+
+def create_second_table(node):
+    node.table("second", create=SCHEMA, timeout=60)
+
+
+@cases("name", "bc", quick=[("c",)])
+def test_a_node_that_is_needed_for_a_majority_moves_with_an_outdated_catalog(name):
+    """It cannot win an election, and the node that can has only its former address. One case kills the leader."""
+    scene = Scene()
+    (moved := scene["a"]).stop()
+    scene["b"].call(create_second_table)
+    (down := scene[name]).kill()
+    moved.port += 10
+    scene.tell_peers(moved)
+    moved.start()
+    scene.assert_works(moved)
+    down.start()
+    assert not scene.go_on(moved)
 
 
 @cases("names, leaving", ["ab", "abc"], ["moved", "other"], quick=[("ab", "other")])
