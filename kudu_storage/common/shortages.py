@@ -11,7 +11,7 @@ _ERROR_NUMBERS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EMFILE, err
 
 def is_shortage(error: BaseException | None) -> bool:
     """Whether the error, or one of its causes, is a shortage. A shortage can pass, and says nothing about the files."""
-    seen: set[int] = set()      # `raise classify(error) from error` can make an error its own cause.
+    seen: set[int] = set()      # A chain of causes may be circular.
     while error is not None and id(error) not in seen:
         seen.add(id(error))
         if isinstance(error, (NoSpace, MemoryError)) or getattr(error, "errno", None) in _ERROR_NUMBERS:

@@ -1,6 +1,7 @@
 """Each file call of a run over a block store fails once: errors are typed, nothing durable is lost, or leaks."""
 from __future__ import annotations
 
+import contextlib
 import errno
 import gc
 import weakref
@@ -254,6 +255,28 @@ def test_a_full_directory_leaves_no_error_that_holds_the_writers_rowsets(kind: s
 
     disk = RecordingDisk()
     with open_block_manager(data_roots(tmp_path, kind, 2), disk=disk) as manager:
+        gc.disable()
+        try:
+            assert flush()() is None
+        finally:
+            gc.enable()
+
+
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.EIO], ids=errno.errorcode.get)
+@pytest.mark.parametrize("kind", ["log", "file"])
+def test_a_failure_in_dropping_a_block_leaves_no_error_that_holds_the_writers_rowsets(kind, number, tmp_path):
+    def flush() -> weakref.ref:
+        rowset = set()
+        with contextlib.suppress(KuduStorageError), manager.transaction() as transaction:
+            for _ in range(2):
+                (block := transaction.create_block()).append(b"x")
+                block.finish()
+            disk.fail("open", 1, number, onwards=True)
+            transaction.commit()
+        return weakref.ref(rowset)
+
+    disk = RecordingDisk()
+    with open_block_manager(data_roots(tmp_path, kind, 1), disk=disk) as manager:
         gc.disable()
         try:
             assert flush()() is None

@@ -13,6 +13,7 @@ is still read, but not written to. Thread-safe. Does blocking I/O.
 from __future__ import annotations
 
 import contextlib
+import copy
 import errno
 import fcntl
 import os
@@ -102,10 +103,14 @@ class DataDirectory:
         except OSError as error:
             raise self.classify(error) from error
         self.failure = DirectoryFailed(text, path=str(self.path), advice=_AFTER_FAILURE)
-        raise self.failure
+        self.check()
 
     def classify(self, error: DiskError | OSError) -> KuduStorageError:
-        """Classify a file operation's error as NoSpace, as the directory's failure (D2), or as only that error."""
+        """Classify a file operation's error as NoSpace, as the directory's failure (D2), or as only that error.
+
+        The result is always a new error. One that is stored, or is its own cause, would keep the frames of whoever
+        raises it, and with them rowsets whose blocks are due to be deleted.
+        """
         if error.errno in _NO_SPACE:
             return NoSpace(f"no space is left for blocks: {_reason(error)}", path=str(self.path),
                            advice="free disk space, or add a data directory (kudu-storage fs update_dirs)")
@@ -115,9 +120,9 @@ class DataDirectory:
                     f"the data directory failed ({_reason(error)})", path=str(self.path),
                     advice=_AFTER_FAILURE)
                 self.failure.errno = error.errno
-            return self.failure
+            return copy.copy(self.failure)
         if isinstance(error, KuduStorageError):
-            return error
+            return copy.copy(error)
         judged = DiskError(f"{error.strerror}", path=error.filename or str(self.path))
         judged.errno = error.errno
         return judged
