@@ -244,8 +244,10 @@ def _check_versions_enforced(leader: Leader, tablets: Iterable[Tablet]) -> None:
         server = leader.tservers.by_uuid.get(uuid)
         if server is None or not server.enforces_versions:
             why = "has not registered with this master" if server is None else "would ignore it"
+            may_register = server is None and leader.tservers.may_lack_live_servers
             raise MasterRefusal("a version column needs tablet servers of kudu-storage 0.4 or newer, and tablet server "
-                                f"{printable(uuid)} {why}", AppStatus.NOT_SUPPORTED)
+                                f"{printable(uuid)} {why}",
+                                AppStatus.SERVICE_UNAVAILABLE if may_register else AppStatus.NOT_SUPPORTED)
 
 
 def _check_not_soft_deleted(table: Table, verb: str) -> None:

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from consensus.transport.codes import TabletError
+from kudu_servers.base.generic import printable
 from kudu_servers.base.server import ServerBase
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.state.tservers import TServer, TServers
@@ -85,7 +86,7 @@ class RetryingTasks:
         """Send one RPC and return the response. Raises KuduStorageError for any error except the `harmless` ones."""
         server = self._tservers.by_uuid.get(uuid)
         if server is None:
-            raise ConnectionLost(f"tablet server {uuid!r} has not registered", maybe_sent=False)
+            raise ConnectionLost(f"tablet server {printable(uuid)} has not registered", maybe_sent=False)
         channel, turns = await self._channel_to(server)
         request_type = typed_method(service, method).request_type
         if "dest_uuid" in request_type.DESCRIPTOR.fields_by_name:

@@ -1,6 +1,9 @@
 """Conditional writes, increments and atomic batches while leaders are lost."""
 from __future__ import annotations
 
+import time
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from support.models.table_histories import altered
 from support.servers.both_engines import wait_for_ksck
@@ -65,3 +68,16 @@ def test_a_version_column_holds_after_all_servers_have_restarted(cluster, client
     cluster.restore()
     assert not errors_of(unaware, unaware.new_upsert((0, 2, "new")), unaware.new_upsert((0, 1, "late")))
     assert unaware.get(0)["note"] == "new" and client.table("counter").version_column == "n"
+
+
+@pytest.mark.slow
+def test_a_version_column_is_set_although_a_server_registers_late_with_a_restarted_master(cluster, client):
+    table, late = create_counter(client), cluster.tservers[0]
+    cluster.kill(late, *cluster.masters)
+    cluster.restart(*cluster.masters, wait=False)
+    with ThreadPoolExecutor() as pool:
+        altering = pool.submit(altered, table, lambda it: it.set_version_column("n"))
+        time.sleep(10)
+        cluster.restart(late)
+        altering.result()
+    assert client.table("counter").version_column == "n"
