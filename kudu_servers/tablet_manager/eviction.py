@@ -9,10 +9,10 @@ Runs on the event loop; an executor reads the log.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from enum import Enum, auto
 from typing import Final
 
-from consensus.raft.configuration import Config
 from consensus.transport.peers import Peers
 from consensus.transport.wire import parse
 from kudu_servers.base.health import CHECK_HEALTH, call_peer
@@ -49,34 +49,35 @@ async def end_of(tablet: ReplicatedTablet) -> LogEnd | None:
         return None
 
 
-async def compare(end: LogEnd, tablet_id: str, me: str, config: Config, peers: Peers) -> Verdict:
+async def compare(end: LogEnd, tablet_id: str, asked: Collection[str], voters: Collection[str], peers: Peers
+                  ) -> Verdict:
+    """Ask some servers. `voters` are those of the replica's own config (N2), or none if that is lost."""
     if not end.last[1]:
         return Verdict.REDUNDANT
     found: dict[str, pb.CheckHealthResponsePB] = {}
     for pause_s in _PAUSES_S:
         await asyncio.sleep(pause_s)
-        asking = [start_task(_ask(peers, peer.peer_id, tablet_id, found))
-                  for peer in config.peers if peer.peer_id != me]
+        asking = [start_task(_ask(peers, uuid, tablet_id, found)) for uuid in asked]
         try:
             for response in asyncio.as_completed(asking):
                 await response
-                if _is_redundant(end, config, found):
+                if _is_redundant(end, voters, found):
                     return Verdict.REDUNDANT
         finally:
             for task in asking:
                 task.cancel()
             await asyncio.gather(*asking, return_exceptions=True)
-        if any(_contradicts(one.history, end.applied) for one in found.values()):
+        if any(_contradicts(one.history, end.applied if voters else end.last) for one in found.values()):
             return Verdict.DIVERGED
         if not all(one.HasField("history") for one in found.values()):
             return Verdict.CANNOT_TELL
     return Verdict.UNKNOWN
 
 
-def _is_redundant(end: LogEnd, config: Config, found: dict[str, pb.CheckHealthResponsePB]) -> bool:
-    aborting = [uuid for uuid, one in found.items() if uuid in config.voters
+def _is_redundant(end: LogEnd, voters: Collection[str], found: dict[str, pb.CheckHealthResponsePB]) -> bool:
+    aborting = [uuid for uuid, one in found.items() if uuid in voters
                 and _has(one.history, end.applied) and _contradicts(one.history, end.last)]
-    return any(_has(one.history, end.last) for one in found.values()) or is_majority(len(aborting), len(config.voters))
+    return any(_has(one.history, end.last) for one in found.values()) or is_majority(len(aborting), len(voters))
 
 
 async def _ask(peers: Peers, uuid: str, tablet_id: str, found: dict[str, pb.CheckHealthResponsePB]) -> None:

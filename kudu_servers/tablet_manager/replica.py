@@ -67,7 +67,7 @@ class Host:
     """The parts of a server that its replicas use.
 
     `on_change` reports a tablet to the masters. `release` detaches a tablet's scanners, and ends the tablet copies that
-    it is the source of.
+    it is the source of. `locate` asks the leader master for the addresses of a tablet's replicas, by UUID.
     """
 
     shared: Shared
@@ -76,6 +76,7 @@ class Host:
     copier: TabletCopier
     on_change: Callable[[str], None]
     release: Callable[[str], Awaitable[None]]
+    locate: Callable[[str], Awaitable[dict[str, str]]] | None = None
     quiescing: bool = False
     # It may be a copy of a running server, so it starts no election (tserver/relocation.M1).
     awaits_master: bool = False

@@ -4,14 +4,16 @@ A1  A replica that is corrupt, has diverged or was evicted may have the only cop
     unless a peer confirms that it has its operations (eviction.py).
 A2  If the copy does not fit, the removal fails for a replica that has diverged or may be the only one, and for a
     corrupt one until its peers have responded. A doubt that waiting cannot settle gives way to the repair.
-A3  A copy records where its log ends. It is deleted once the peers have that, and when its table is dropped.
+A3  A copy records where its log ends. It is deleted once a peer has that, and when its table is dropped. The peers
+    include those that the master names, because the replica's own config may be lost or outdated.
 Runs on one loop's thread; an executor does the file I/O.
 """
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.raft.configuration import Config
@@ -56,7 +58,7 @@ class SetAside:
         elif not was_evicted:
             return
         config = self._config(replica)
-        verdict = await self._compare(tablet_id, config, end)
+        verdict = await self._compare(tablet_id, config, end, {})
         # Beside Kudu or an earlier release, each eviction would leave a copy.
         if verdict is Verdict.REDUNDANT or (verdict is Verdict.CANNOT_TELL and not is_corrupt and end is not None):
             return
@@ -92,8 +94,10 @@ class SetAside:
             await asyncio.sleep(delay_s)
             delay_s = doubled_s(delay_s, _DELAY_MAX_S)
             for copy, (tablet_id, end) in list(undecided.items()):
+                located = {} if host.locate is None else await host.locate(tablet_id)
                 replica = self._find(tablet_id)
-                verdict = await self._compare(tablet_id, None if replica is None else self._config(replica), end)
+                verdict = await self._compare(tablet_id, None if replica is None else self._config(replica), end,
+                                              located)
                 if verdict is Verdict.REDUNDANT:
                     await host.in_executor(host.files.discard_copy, copy, end)
                     _log.info("tablet %s: deleted %s, because the peers have its operations", tablet_id, copy)
@@ -115,14 +119,16 @@ class SetAside:
         except BadFrame:
             return None
 
-    async def _compare(self, tablet_id: str, config: Config | None, end: LogEnd | None) -> Verdict:
-        if config is None or end is None:
+    async def _compare(self, tablet_id: str, config: Config | None, end: LogEnd | None, located: Mapping[str, str]
+                       ) -> Verdict:
+        """Ask the peers in the replica's config, and the servers in `located`, which has their addresses by UUID."""
+        addresses = {**{peer.peer_id: peer.address for peer in (() if config is None else config.peers)}, **located}
+        if not addresses or end is None:
             return Verdict.CANNOT_TELL
         endpoint = self._host.shared.endpoint
-        for peer in config.peers:
-            if endpoint.peers.address(peer.peer_id) is None:        # No replica that has run here has this peer.
-                try:
-                    endpoint.set_address(peer.peer_id, peer.address)
-                except KuduStorageError:
-                    continue
-        return await compare(end, tablet_id, endpoint.me, config, endpoint.peers)
+        for uuid, address in addresses.items():
+            if endpoint.peers.address(uuid) is None:        # No replica that has run here has this peer.
+                with contextlib.suppress(KuduStorageError):
+                    endpoint.set_address(uuid, address)
+        return await compare(end, tablet_id, [uuid for uuid in addresses if uuid != endpoint.me],
+                             () if config is None else config.voters, endpoint.peers)

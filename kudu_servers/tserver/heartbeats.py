@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
+from kudu_servers.base.generic import printable
 from kudu_servers.base.heartbeat_extras import mark_lacking_space, put_certificate, put_cursor, put_enforces_access
 from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.server import ServerBase
@@ -96,6 +97,17 @@ class Heartbeater:
         """Return this master's row for the overview page."""
         return {"address": self.address, "registered": self._is_registered,
                 "leads": self._is_registered and self._leads, "error": self.trouble}
+
+    async def locate(self, tablet_id: str) -> dict[str, str]:
+        """Return the addresses of a tablet's voters by UUID, or none if this master does not tell them."""
+        request = pb.GetTabletLocationsRequestPB(tablet_ids=[tablet_id.encode()], intern_ts_infos_in_response=True)
+        options = CallOptions(timeout_s=self._base.flags["heartbeat_rpc_timeout_ms"] / 1000)
+        try:
+            reply = await Proxy(self._channel, _SERVICE).call("GetTabletLocations", request, options)
+        except KuduStorageError:
+            return {}
+        return {printable(server.permanent_uuid): join_address(address.host, address.port)
+                for server in reply.message.ts_infos for address in server.rpc_addresses[:1]}
 
     async def close(self) -> None:
         self._task.cancel()

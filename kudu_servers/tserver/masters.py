@@ -44,6 +44,11 @@ class Masters:
         for heartbeater in self.heartbeaters:
             heartbeater.wake()
 
+    async def locate(self, tablet_id: str) -> dict[str, str]:
+        """Return the addresses of a tablet's voters by UUID, or none if no leader master tells them now."""
+        leader = next((one for one in self.heartbeaters if one.leads), None)
+        return {} if leader is None else await leader.locate(tablet_id)
+
     async def close(self) -> None:
         self._is_closed = True
         await asyncio.gather(*self._closing, *(heartbeater.close() for heartbeater in self.heartbeaters))

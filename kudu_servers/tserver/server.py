@@ -220,8 +220,8 @@ class TabletServer(Server):
         flags.watch(lambda: throttler.set_rate(flags["tablet_copy_throttler_bytes_per_sec"],
                                                flags["tablet_copy_throttler_burst_factor"]))
         return TabletManager(
-            Host(shared, files, executor, self, self._changed, self._release), found, opens_max=opens_max,
-            copies_max=flags["num_tablets_to_copy_simultaneously"],
+            Host(shared, files, executor, self, self._changed, self._release, self._masters.locate), found,
+            opens_max=opens_max, copies_max=flags["num_tablets_to_copy_simultaneously"],
             copy_options=CopyOptions(files_at_once=flags["tablet_copy_download_threads_nums_per_session"],
                                      throttler=throttler))
 

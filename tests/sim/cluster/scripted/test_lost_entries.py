@@ -214,3 +214,25 @@ def test_an_evicted_leader_whose_last_write_was_aborted_leaves_no_copy(cluster, 
     cluster.restart(leader, wait=False)
     wait_until(lambda: "was tombstoned" in leader.log())
     assert not copies(leader, tablet)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [SimulatedCluster(4, flags={"follower_unavailable_considered_failed_sec": 10})],
+                         ids=["four tablet servers"])
+@pytest.mark.parametrize("has_lost_write", [False, True])
+def test_the_copy_of_a_replica_that_has_forgotten_its_peers_goes_if_they_have_its_rows(cluster, client, has_lost_write):
+    (tablet,) = new_table(cluster)
+    faulty, *others = (server for server in by_role(cluster) if dumped(server, tablet))
+    if has_lost_write:
+        cluster.kill(*others)
+        with pytest.raises(KuduStorageError):
+            client.table("t").upsert((20, ""), timeout=1)
+    cluster.kill(faulty)
+    if has_lost_write:
+        cluster.restart(*others, wait=False)
+    (faulty.folder / "consensus-meta" / tablet).unlink()
+    time.sleep(30)
+    cluster.restart(faulty, wait=False)
+    wait_until(lambda: "were set aside" in faulty.log())
+    time.sleep(30)
+    assert len(copies(faulty, tablet)) == has_lost_write
