@@ -81,7 +81,7 @@ def two_of_three_tservers_serve_although_one_was_away(run: Run) -> None:
         if not (tables := [table for table in run.model.live_tables()
                            if not table.has_ids and user.open(table).num_replicas == 3]):
             return
-        healed_census(run)
+        known = healed_census(run).tablets      # A replica of a tablet that the masters have forgotten has no peers.
         table, (stayed, returned, down) = user.rng.choice(tables), user.rng.sample(run.cluster.tservers, 3)
         note(f"{returned} is away, and then {down}")
         returned.kill()
@@ -92,7 +92,8 @@ def two_of_three_tservers_serve_although_one_was_away(run: Run) -> None:
     # Until the leaders have missed that server, a master may evict the other one, which then could not help.
     time.sleep(_ELECTION_HEARTBEATS * run.plan.settings.heartbeat_s)
     tablet_ids = [tablet_id for tablet_id, replica in Census(run.cluster).states[stayed].replicas.items()
-                  if (raft := replica.raft) and not raft.pending_config and len(raft.committed_config.voters) == 3]
+                  if tablet_id in known and (raft := replica.raft) and not raft.pending_config
+                  and len(raft.committed_config.voters) == 3]
     returned.start()
     run.eventually("two of three tablet servers do not become a working majority", stuck, 2 * healing_time_s(run))
     down.start()

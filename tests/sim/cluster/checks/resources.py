@@ -194,9 +194,10 @@ def servers_leak_nothing(run: Run) -> None:
 
 
 def _leaked_objects(server: Any, master_count: int) -> list[str]:
+    heartbeats_max = 0 if isinstance(server, Master) else master_count
     codes = Counter(task.get_coro().cr_code for task in asyncio.all_tasks())
     tasks = [code.co_qualname for code, count in codes.items() if (module := Path(code.co_filename).stem)
-             not in _PERMANENT_TASK_MODULES or count > (master_count if module == "heartbeats" else 1)]
+             not in _PERMANENT_TASK_MODULES or count > (heartbeats_max if module == "heartbeats" else 1)]
     owner = server.catalog_manager if isinstance(server, Master) else server
     leaked = {"tasks": sorted(tasks), "threads": _leaked_threads(), "copy sessions": len(owner._source._sessions),
               "archived logs": max(len(process_archiver().logs()) - len(server.manager.tablets()), 0),
