@@ -53,14 +53,25 @@ def replace_container(run: Run, rng: random.Random) -> None:
 
 @fault()
 def lose_directory(run: Run, rng: random.Random) -> None:
-    """A node comes back empty. That happens at most once in a round, at whose end it must have refilled itself."""
-    if run.redundancy.acquire(blocking=False):
-        with _down(run, rng, signal.SIGKILL) as servers:
-            for server in servers:
-                note(f"{server} loses its directory")
-                shutil.rmtree(server.root)
-                run.counts["directories lost"] += 1
-            _last(run, rng)
+    """A node comes back empty. That happens at most once in a round, at whose end it must have refilled itself.
+
+    The group must be whole before: a table that was created while a node was down has no copy to spare.
+    """
+    if not run.redundancy.acquire(blocking=False):
+        return
+    nodes = run.cluster.servers
+    with run.claim(rng, nodes, len(nodes)) as claimed:
+        if len(claimed) < len(nodes) or run.cluster.status_problem():
+            run.redundancy.release()
+            return
+        node = next(node for node in claimed if not node.is_spared)
+        note(f"{node} loses its directory")
+        node.end(signal.SIGKILL)
+        shutil.rmtree(node.root)
+        run.counts["directories lost"] += 1
+        _last(run, rng)
+        note(f"{node} starts at {node.host.ip}")
+        node.start()
 
 
 @fault()

@@ -153,7 +153,10 @@ class NodeGroup(Cluster):
         self.master_addresses = [master_address(node.address) for node in self.servers]
 
     def health_problem(self) -> str:
-        return _complaint("node", "status", self.servers[0].root) or super().health_problem()
+        return self.status_problem() or super().health_problem()
+
+    def status_problem(self) -> str:
+        return _complaint("node", "status", self.servers[0].root)
 
 
 def _complaint(*arguments: str | Path) -> str:

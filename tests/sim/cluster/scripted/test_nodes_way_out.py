@@ -244,6 +244,7 @@ def test_each_fault_in_each_file_of_one_of_three_has_a_way_out(tmp_path, role, f
 
 def drop_table(node):
     node.client.delete_table("t")
+    table_of.cache_clear()
 
 
 def outcome_for_lone_node(scene, node):
@@ -466,3 +467,21 @@ def test_each_event_that_leaves_a_lone_node_its_rows_heals_by_itself(tmp_path, e
     scene = Scene("a")
     event(scene, scene["a"], tmp_path)
     assert not scene.go_on(scene["a"])
+
+
+@pytest.mark.slow
+def test_a_table_that_one_node_never_had_and_another_has_lost_is_recovered_from_the_third():
+    scene = Scene()
+    survivor, absent, wiped = scene.members
+    absent.kill()
+    survivor.call(drop_table)
+    survivor.call(create_table)
+    scene.rows.clear()
+    scene.write(5)
+    wiped.wipe()
+    for node in absent, wiped:
+        node.start()
+    scene.heal(survivor)
+    assert scene.advised == ["node recover"]
+    scene.assert_works(wiped)
+    scene.go_on(wiped)
