@@ -4,7 +4,7 @@
 
 KUDU_SRC is a checkout of Kudu at the tag of the release that .ci/fetch-kudu fetches. The tests are compiled from there
 against the released jars of the client and its test harness. Only their imports of shaded libraries are changed, to the
-names that these have within the client's jar. Needs a JDK and mvn; tests with Kerberos need .ci/fetch-kerberos and the
+names that these have within the client's jar. Needs JDK 17 and mvn; tests with Kerberos need .ci/fetch-kerberos and the
 package gssapi. Exits with 1 if a test fails that java_known_failures.toml does not list, or if a listed one passes.
 """
 from __future__ import annotations
@@ -127,6 +127,8 @@ def main() -> int:
     parser.add_argument("-j", "--jobs", type=int, default=1, help="how many classes run at the same time")
     parser.add_argument("--logs", type=Path, default=Path("build/java-tests"), help="for the logs of failed tests")
     options = parser.parse_args()
+    if not (version := subprocess.check_output(["java", "--version"], text=True).split()[1]).startswith("17"):
+        parser.error(f"Kudu's test harness does not run on Java {version}; put JDK 17 first on the PATH")
     with tempfile.TemporaryDirectory() as directory:
         suite = Suite(Path(directory))
         if unknown := sorted(set(map(class_of, options.tests)) - suite.classes.keys()):
