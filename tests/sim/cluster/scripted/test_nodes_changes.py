@@ -129,10 +129,11 @@ def create_second_table(node):
     node.table("second", create=SCHEMA, timeout=60)
 
 
-@cases("name", "bc", quick=[("c",)])
-def test_a_node_that_is_needed_for_a_majority_moves_with_an_outdated_catalog(name):
+@cases("name, uses_tls", "bc", [False, True], quick=[("c", False)])
+def test_a_node_that_is_needed_for_a_majority_moves_with_an_outdated_catalog(tmp_path, name, uses_tls):
     """It cannot win an election, and the node that can has only its former address. One case kills the leader."""
-    scene = Scene()
+    scene = Scene(tls=certificates_in(tmp_path / "tls", dated("ca", 4_000_000_000)), insecure=False, flags=FLAGS) \
+        if uses_tls else Scene()
     (moved := scene["a"]).stop()
     scene["b"].call(create_second_table)
     (down := scene[name]).kill()
