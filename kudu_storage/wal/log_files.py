@@ -2,7 +2,8 @@
 
 The format file is the one file of ours that every log has under a visible name, so a shell's `*` takes it along with
 the segments. Its number is the directory's format version. Its details name the hidden files that matter, one on each
-line, so that the log notices when they were left behind. It is never synced: each opening for writing makes it again.
+line, so that the log notices when they were left behind. Each opening for writing makes it again, so it is
+synced only when it loses a name: otherwise a power loss could bring back a consumer that was dropped.
 """
 from __future__ import annotations
 
@@ -151,4 +152,5 @@ def record_format(directory: str, disk: Disk) -> None:
     with contextlib.suppress(OSError, NewerVersion):
         file, details = NumberFile(kinds.FORMAT.path(directory)), format_details(directory)
         if file.number <= FORMAT_VERSION and (file.number, file.details) != (FORMAT_VERSION, details):
-            file.write(FORMAT_VERSION, disk, sync=False, details=details)
+            shrinks = not set(file.details.split()) <= set(details.split())
+            file.write(FORMAT_VERSION, disk, sync=shrinks, details=details)

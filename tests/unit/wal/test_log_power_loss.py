@@ -9,6 +9,7 @@ from support.files.crash_disk import Call, CrashedDirectory, Fate
 from kudu_storage import Log
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.errors import DiskError, LogPoisoned
+from kudu_storage.wal.manifest import MANIFEST_NAME
 
 
 def opened(path, **options):
@@ -97,3 +98,19 @@ def test_a_power_loss_takes_no_entry_that_the_archive_has(tmp_path):
     crashed.materialise(Fate("new", "lost"), after)
     with opened(after / "log") as log:
         assert [entry.index for entry in log.read()] == [1, 2, 3, 4, 5, 6]
+
+
+def test_a_dropped_consumer_stays_dropped_although_a_power_loss_takes_the_manifest(tmp_path):
+    path, after, disk = tmp_path / "log", tmp_path / "after", RecordingDisk()
+    with opened(path) as log:
+        fill(log)
+        log.consumer("mail").close()
+    start = {file.name: file.read_bytes() for file in path.iterdir() if not file.name.startswith("index.")}
+    with opened(path, disk=disk) as log:
+        log.drop_consumer("mail")
+        crashed = CrashedDirectory(path, disk.calls(), start)
+    after.mkdir()
+    crashed.materialise(Fate("new", "lost"), after)
+    (after / MANIFEST_NAME).unlink()
+    with opened(after) as log:
+        assert not log.consumers()
