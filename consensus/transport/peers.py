@@ -44,15 +44,17 @@ class Peers:
         self._closing: list[Channel] = []
 
     def set_address(self, name: str, address: str) -> None:
-        """Set a server's address. RPCs in flight to its old address continue. Raises InvalidArgument."""
+        """Set a server's address. RPCs in flight to its old address continue. Raises InvalidArgument.
+
+        A new server may replace another for good, so the buffers of all lost connections are freed here.
+        """
         address = self.announced.get(name, address)
         if self._addresses.get(name) == address:
             return
         split_address(address)
         self._addresses[name] = address
-        old = self._channels.pop(name, None)
-        if old is not None:
-            self._closing.append(old)
+        for old in [other for other, channel in self._channels.items() if other == name or _is_lost(channel)]:
+            self._closing.append(self._channels.pop(old))
         self._closing = [channel for channel in self._closing if not _is_idle(channel)]
 
     async def announce(self, addresses: Mapping[str, str]) -> None:
@@ -109,3 +111,7 @@ class Peers:
 
 def _is_idle(channel: Channel) -> bool:
     return channel.connection is None or not channel.connection.in_flight
+
+
+def _is_lost(channel: Channel) -> bool:
+    return channel.connection is not None and not channel.connection.is_usable

@@ -58,7 +58,8 @@ class Node:
             people.upsert(Person(1, "Ada"))
 
     Any number of processes may open one directory. One of them runs a master and a tablet server on a thread of its
-    own, and another takes over when it ends. The servers log to `consensus.*` and `kudu_servers.*`.
+    own, and another takes over when it ends. The servers log to `consensus.*` and `kudu_servers.*`. They leave the
+    garbage collector's settings to the program, so about 100 KB of each deleted replica waits for a full collection.
     """
 
     def __init__(self, home: Home) -> None:

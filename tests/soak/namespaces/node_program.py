@@ -4,6 +4,7 @@ Beside serving the soak's clients, it keeps writing one row through its own node
 """
 from __future__ import annotations
 
+import gc
 import itertools
 import json
 import logging
@@ -36,6 +37,8 @@ def _write_and_read(node: Node) -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(levelname).1s %(asctime)s %(module)s] %(message)s")
+    # As in a server's own process. Otherwise deleted replicas wait so long to be collected that they look like a leak.
+    gc.set_threshold(5000, 2, 2)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     with Node.open(sys.argv[1], **json.loads(sys.argv[2])) as opened:
         _write_and_read(opened)

@@ -22,7 +22,7 @@ _PORTS = {"master": 7051, "tserver": 7050, "node": 7050}
 _WEB_PORT = 8050
 # Caches and retention are small, so that a server reaches its steady state within minutes.
 _FLAGS = {
-    "trusted_subnets": str(SUBNET), "block_cache_capacity_mb": 8, "log_segment_size_mb": 1,
+    "trusted_subnets": str(SUBNET), "block_cache_capacity_mb": 2, "log_segment_size_mb": 1,
     "log_target_replay_size_mb": 4, "flush_threshold_mb": 4, "flush_threshold_secs": 10,
     "tablet_history_max_age_sec": 60, "follower_unavailable_considered_failed_sec": 15,
 }

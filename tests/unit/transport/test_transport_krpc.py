@@ -407,3 +407,19 @@ def test_invalid_timeouts_are_refused(options: dict[str, Any]) -> None:
 def test_a_tablet_needs_an_id(tablet_id: str) -> None:
     with pytest.raises(InvalidArgument):
         Endpoint("a", "127.0.0.1:0").transport(tablet_id)
+
+
+def test_a_new_peer_frees_the_lost_connections_of_former_ones_and_no_other() -> None:
+    async def run() -> None:
+        async with group("a", "b", "c") as (a, b, c):
+            peers, ended = a.endpoint.peers, asyncio.Queue()
+            for name in "bc":
+                peers.start_call(name, Method(SERVICE, "Missing"), b"", lambda *_: ended.put_nowait(None), DEADLINE_S)
+                await ended.get()
+            await peers.connection("b").close()
+            kept = peers.connection("c")
+            peers.set_address("d", b.endpoint.address)
+            assert peers.connection("b") is None and peers.connection("c") is kept
+            assert peers.address("b") == b.endpoint.address and peers.address("c") == c.endpoint.address
+
+    on_loop(run)
