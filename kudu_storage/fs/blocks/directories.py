@@ -108,8 +108,8 @@ class DataDirectory:
     def classify(self, error: DiskError | OSError) -> KuduStorageError:
         """Classify a file operation's error as NoSpace, as the directory's failure (D2), or as only that error.
 
-        The result is always a new error. One that is stored, or is its own cause, would keep the frames of whoever
-        raises it, and with them rowsets whose blocks are due to be deleted.
+        The result is always a new error. One that is stored, or is its own cause, would keep the callers' frames,
+        and with them rowsets whose blocks are due to be deleted.
         """
         if error.errno in _NO_SPACE:
             return NoSpace(f"no space is left for blocks: {_reason(error)}", path=str(self.path),
