@@ -189,7 +189,9 @@ class NodeServers:
         replication = Replication(master)
         try:
             async with master:
-                master.base.serve(node_service(self._describe), Callers.USERS | Callers.SERVERS)
+                # A description names all tables, including those that a policy hides from a user.
+                callers = Callers.SERVERS if master.flags["authz_policy_file"] else Callers.USERS | Callers.SERVERS
+                master.base.serve(node_service(self._describe), callers)
                 self._master, self._replication, task = master, replication, start_task(replication.run())
                 try:
                     await self._until_failure(NODE_MASTER, master)

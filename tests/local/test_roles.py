@@ -1,7 +1,6 @@
 """Tries each row of support/servers/roles.txt as each role, on a cluster with a policy."""
 from __future__ import annotations
 
-import asyncio
 import base64
 import operator
 import re
@@ -12,13 +11,11 @@ import pytest
 from google.protobuf import text_format
 from support.commands import run_ours, succeeds
 from support.servers.both_engines import wait_for_ksck
-from support.servers.roles import POLICY, ROLES, as_user, cluster_with_policy, role_rows
+from support.servers.roles import POLICY, ROLES, as_user, cluster_with_policy, role_rows, send
 
-from consensus.transport.addresses import split_address
 from kudu_servers.local.tables import schema_of
 from kudu_storage.client import Partitioning
 from kudu_storage.errors import RemoteError
-from kudu_storage.rpc import ConnectionOptions, Method, connect
 from kudu_storage.rpc.proxy import typed_method
 
 pytestmark = pytest.mark.slow
@@ -27,17 +24,6 @@ MASTER = "kudu.master.MasterService"
 # To SQL and to patterns, a table that is not listed does not exist.
 REFUSED = re.compile(r"not.authorized|table (with name )?\S*db\.t\S* does not exist|no table that matches",
                      re.IGNORECASE)
-
-
-def send(address, user, service, method, message):
-    async def run():
-        connection = await connect(*split_address(address), ConnectionOptions(user))
-        try:
-            return bytes((await connection.call(Method(service, method), message, timeout_s=60)).message)
-        finally:
-            await connection.close()
-
-    return asyncio.run(run())
 
 
 def call(address, user, service, method, text=""):

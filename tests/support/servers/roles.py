@@ -1,13 +1,16 @@
 """Five roles, the policy that defines them, and the rows of roles.txt."""
 from __future__ import annotations
 
+import asyncio
 import os
 from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
+from consensus.transport.addresses import split_address
 from kudu_servers.local import LocalCluster
+from kudu_storage.rpc import ConnectionOptions, Method, connect
 from kudu_storage.rpc.options import this_user
 
 ROLES = ("none", "reader", "writer", "owner", "admin")
@@ -62,6 +65,17 @@ def role_rows():
 def as_user(name):
     """Within this context, new clients and commands claim that name."""
     return mock.patch.dict(os.environ, KUDU_USER_NAME=name)
+
+
+def send(address, user, service, method, message):
+    async def run():
+        connection = await connect(*split_address(address), ConnectionOptions(user))
+        try:
+            return bytes((await connection.call(Method(service, method), message, timeout_s=60)).message)
+        finally:
+            await connection.close()
+
+    return asyncio.run(run())
 
 
 def cluster_with_policy(path, tservers=1, *, flags=None, master_flags=None, **options):

@@ -4,8 +4,10 @@ from __future__ import annotations
 import pytest
 from support.commands import run_ours, succeeds
 from support.rpc.authority import Authority
+from support.servers.roles import POLICY, send
 
 from kudu_storage import Tls, changes
+from kudu_storage.errors import RemoteError
 
 pytestmark = pytest.mark.slow
 
@@ -35,6 +37,21 @@ def test_the_doctor_says_which_certificate_it_needs(nodes, certify):
     certify("operator")
     done = run_ours("cluster", "doctor", nodes["a"].masters)
     assert done.returncode == 1 and "a member's certificate" in " ".join(done.stdout.split())
+
+
+def test_any_user_may_ask_for_a_description_but_only_servers_announce_addresses(nodes):
+    nodes.found("a")
+    assert b'"table": "t"' in send(nodes["a"].masters, "stranger", "kudu_storage.NodeService", "Describe", b"")
+    with pytest.raises(RemoteError, match=r"(?i)not.authorized"):
+        send(nodes["a"].masters, "stranger", "kudu_storage.RelocationService", "AnnounceAddress", b"")
+
+
+def test_a_description_does_not_name_the_tables_that_a_policy_hides(nodes, tmp_path):
+    (policy := tmp_path / "policy.toml").write_text(POLICY)
+    nodes.found("a", flags={"authz_policy_file": policy, "tserver_enforce_access_control": True})
+    nodes.healthy_status("a")
+    with pytest.raises(RemoteError, match=r"(?i)not.authorized"):
+        send(nodes["a"].masters, "stranger", "kudu_storage.NodeService", "Describe", b"")
 
 
 def test_the_doctor_is_content(table, nodes):
