@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from support.effort import tries
+from support.effort import one_in, tries
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.wal.fast_logs import enter_filled_segment, pretend_cores
 from support.wal.log_history import LogScript, Moment, check_reopens, scripted
@@ -105,7 +105,7 @@ def crash_everywhere(script: LogScript, counts: Counts, states_per_call: int, st
     """
     seen: set[tuple[bytes, Moment]] = set()
     calls = script.disk.calls()
-    for made in range(len(calls) + 1):
+    for made in one_in(1, range(len(calls) + 1), seed=len(calls)):      # The first tier takes every fourth.
         moment = script.at(made)
 
         def check(path: Path, digest: bytes, fate: Fate, moment: Moment = moment, made: int = made) -> None:

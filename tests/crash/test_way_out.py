@@ -74,6 +74,7 @@ def remove(path: Path, _: Path) -> None:
     shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
+@pytest.mark.slow
 @STORES
 def test_each_slip_with_the_directory_has_a_way_out(tmp_path, options) -> None:
     store = Store(tmp_path, *options)

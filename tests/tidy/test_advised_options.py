@@ -17,6 +17,7 @@ import pytest
 from support.advised_options import OPTION, commands, unknown_options
 from tidy.sources import MODULES, syntax_of
 
+pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 # Definitions whose messages are for arguments that these commands never pass.
 NOT_PRINTED_BY = {
     "kudu_servers.local.layout:_check_same_cluster": ("quickstart", "test mini_cluster"),

@@ -11,6 +11,7 @@ import pytest
 from tidy.native_modules import EXTENSIONS
 from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of
 
+pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 PAGE = (ROOT / "docs/architecture.md").read_text()
 # The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
 OPEN_TO_ALL = ("errors", "included_files", "former_names", "common", "process", "protos", "schema")

@@ -11,6 +11,7 @@ from tidy.sources import SOURCES, name_of, ours_of
 
 from kudu_storage.included_files import EXTENSION_OF
 
+pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 JOINED = {module: files for module, files in EXTENSIONS.items() if module.endswith("._extension")}
 INCLUDED = {path: module for module, files in JOINED.items() for path in files if path.stem != "_extension"}
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tidy.sources import PACKAGES, ROOT, SOURCES, name_of, syntax_of
 
+pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 FUNCTION = r"^[ ]*cdef (?!extern|class)[\w *\[\].]*?\w+\(([^()]|\([^()]*\))*\)([^\n]*)"
 RETURNS_OBJECT = r"\s*cdef (inline )?(object|list|bytes|str|dict|tuple|_?[A-Z]\w*[a-z]\w*) \w+\("
 

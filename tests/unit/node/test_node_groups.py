@@ -49,6 +49,7 @@ def test_a_directory_that_is_deleted_under_a_running_node_is_refilled(nodes):
     assert nodes.keys_on("b") == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_table_is_created_while_a_node_is_down(nodes):
     nodes.found()
     nodes.stop(*"abc")
@@ -59,6 +60,7 @@ def test_a_table_is_created_while_a_node_is_down(nodes):
     assert nodes["c"].table("new").num_replicas == 3
 
 
+@pytest.mark.slow
 def test_a_range_is_added_while_a_node_is_down(nodes):
     nodes.found()
     ranges = Partitioning().set_range_partition_columns(["id"]).add_range_partition({"id": 0}, {"id": 10})
@@ -162,6 +164,7 @@ def test_a_table_has_a_replica_on_each_node_whatever_its_creator_asks_for(nodes)
     assert nodes["a"].table("one").num_replicas == 3
 
 
+@pytest.mark.slow
 def test_a_removed_node_is_added_again_with_its_files(nodes):
     table = nodes.found()
     nodes["a"].remove("c")
@@ -183,6 +186,7 @@ def test_a_node_is_replaced_under_its_name_by_the_commands_that_it_names(nodes):
     assert nodes.healthy_status("c").members == nodes.peers("abc") and nodes.keys_on("c") == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_changes_that_cannot_work_are_refused(nodes):
     nodes.found()
     node, unused = nodes["a"], nodes.peers("d")["d"]
@@ -238,6 +242,7 @@ def test_nodes_change_their_addresses(nodes, moved):
     assert nodes.keys_on("b") == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_node_stays_out(nodes):
     table, peers = nodes.found(), nodes.peers("abc")
     nodes.stop("b")
@@ -297,6 +302,7 @@ def test_a_lost_majority_is_recovered_and_the_lost_nodes_refill(nodes, is_runnin
     assert (nodes.directory / "b/set-aside/node/1/tserver/instance").exists()
 
 
+@pytest.mark.slow
 def test_a_recovered_node_creates_tables_and_replaces_the_lost_nodes(nodes):
     nodes.found()
     nodes.wipe(*"bc")

@@ -272,6 +272,7 @@ def test_a_port_that_is_taken_fails_the_opening(tmp_path):
         node.ready(WAIT_S)
 
 
+@pytest.mark.slow
 def test_a_tablet_becomes_a_first_node_that_grows(nodes):
     with Tablet.open(nodes.directory / "a", create=SCHEMA) as tablet:
         tablet.insert((1, "embedded"))

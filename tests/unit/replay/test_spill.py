@@ -50,6 +50,7 @@ def rounds_at(tablet: Tablet, at: int) -> list[tuple]:
     return sorted(tablet.scanner().set_projected_column_names(["id", "round"]).set_snapshot(at).read_all_tuples())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["inserts", "updates"])
 def test_a_restore_keeps_to_its_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str) -> None:
     luck, budget_bytes, snapshots = random.Random(1), 8 * MIB, {}
