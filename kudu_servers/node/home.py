@@ -83,9 +83,9 @@ class Home:
         if not threads_are_greenlets():
             self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides)
         else:       # The servers need the operating system's threads (H3).
-            with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock:
+            with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock, contextlib.ExitStack() as held:
                 if lock.acquire():
-                    claim(directory, settings)
+                    claim(directory, settings, held)
         self._record = self._await_record()
         # `node run` follows them. A script that gives none must not take the service's away.
         if settings != Settings() or read_arguments(directory) is None:

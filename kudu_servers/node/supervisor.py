@@ -20,6 +20,7 @@ from kudu_servers.node.servers import NodeServers
 from kudu_servers.node.settings import DEFAULT_NAME, Settings
 from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NoSpace
+from kudu_storage.process.parent_sockets import own_socket
 from kudu_storage.process.process_end import Finalizer
 
 _EXECUTOR_THREADS: Final = 16       # They wait for disks, however few cores there are.
@@ -90,7 +91,8 @@ class Supervisor:
                 arguments = read_arguments(self._directory)
                 if self._overrides is not None and arguments is not None:
                     self._settings = Settings.from_json(arguments, **self._overrides)
-                self._serve(claim(self._directory, self._settings), partial(self._may_go_on, arguments))
+                with contextlib.ExitStack() as held:
+                    self._serve(claim(self._directory, self._settings, held), partial(self._may_go_on, arguments))
             finally:
                 self._lock.release()
         elif not self._is_dedicated:
@@ -128,13 +130,16 @@ def name_in(directory: str, settings: Settings, record: Record | None) -> str:
     return settings.me or (DEFAULT_NAME if record is None else record.name)
 
 
-def claim(directory: str, settings: Settings) -> Record:
-    """Store the name and the address under which the lock's holder serves the directory."""
+def claim(directory: str, settings: Settings, held: contextlib.ExitStack) -> Record:
+    """Store the name and the address under which the lock's holder serves the directory.
+
+    Ports that the node chooses itself stay reserved until `held` is closed, or an outgoing connection could take one.
+    """
     before = read_record(directory)
     members = {} if before is None else dict(before.members)
     address = settings.address or (None if before is None else before.address)
-    if address is None or (settings.address is None and len(members) < 2 and not _is_free(address)):
-        address = _free_address()
+    if address is None or (settings.address is None and len(members) < 2 and not _reserve(address, held)):
+        address = _reserve_any(held)
     settings.bind_address(address)
     if before is not None and before.address in members:
         members[address] = members.pop(before.address)
@@ -148,19 +153,32 @@ def claim(directory: str, settings: Settings) -> Record:
     return record
 
 
-def _is_free(address: str) -> bool:
+def _placeholder(held: contextlib.ExitStack) -> socket.socket:
+    """Return a socket that, once bound, keeps the kernel from giving its port away, but lets a server listen there."""
+    placeholder = held.enter_context(own_socket(socket.socket))
+    placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return placeholder
+
+
+def _reserve(address: str, held: contextlib.ExitStack) -> bool:
+    """Reserve this port and the next one, or neither of them."""
     host, port = split_address(address)
-    try:
-        with socket.create_server((host, port)), socket.create_server((host, port + 1)):
-            return True
-    except (OSError, OverflowError):
-        return False
+    with contextlib.ExitStack() as attempt:
+        tserver, master = _placeholder(attempt), _placeholder(attempt)
+        try:
+            tserver.bind((host, port))
+            master.bind((host, port + 1))
+        except (OSError, OverflowError):
+            return False
+        held.push(attempt.pop_all())
+    return True
 
 
-def _free_address() -> str:
-    """Return an address of the loopback whose port and the next one are free."""
+def _reserve_any(held: contextlib.ExitStack) -> str:
+    """Return an address of the loopback whose port and the next one are now reserved."""
     while True:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            address = f"127.0.0.1:{probe.getsockname()[1]}"
-        if _is_free(address):
-            return address
+        with contextlib.ExitStack() as attempt:
+            probe = _placeholder(attempt)
+            probe.bind(("127.0.0.1", 0))
+            if _reserve(address := f"127.0.0.1:{probe.getsockname()[1]}", held):
+                return address

@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import errno
 import http.client
 import logging
 import os
@@ -16,6 +17,8 @@ from support.servers.nodes import SCHEMA
 from support.waiting import WAIT_S, in_loop, wait_until
 
 from kudu_servers import Node
+from kudu_servers.node.directory import read_record
+from kudu_servers.node.servers import NodeServers
 from kudu_storage import Tablet, schema_of
 from kudu_storage.client import Partitioning
 from kudu_storage.errors import (
@@ -72,6 +75,26 @@ def test_a_node_without_peers_keeps_its_rows_and_its_address_and_logs_no_warning
         assert (status.is_available, status.failures_survived, status.problems) == (True, 0, ())
         assert node._home._supervisor is not None
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+@pytest.mark.real_time
+def test_no_other_socket_gets_the_ports_that_a_node_has_chosen(tmp_path, monkeypatch):
+    run, refusals = NodeServers.run, []
+
+    async def run_after_rivals(servers, may_go_on):
+        port = int(read_record(str(tmp_path)).address.split(":")[1])
+        for wanted in (port, port + 1):
+            with socket.socket() as rival:
+                try:
+                    rival.bind(("127.0.0.1", wanted))
+                except OSError as error:
+                    refusals.append(error.errno)
+        await run(servers, may_go_on)
+
+    monkeypatch.setattr(NodeServers, "run", run_after_rivals)
+    for _ in ("new", "opened again"):
+        Node.open(tmp_path).close()
+    assert refusals == [errno.EADDRINUSE] * 4
 
 
 def test_a_node_without_peers_moves_if_its_port_is_taken(tmp_path):

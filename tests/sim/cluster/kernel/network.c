@@ -210,8 +210,12 @@ void network_step(void) {
 }
 
 /* -- what sockets do ----------------------------------------------------------------------------------------------- */
+bool tcp_has_listener(Address address) {
+    return listener_for(MY_HOST, address) != NONE;
+}
+
 int tcp_listen(Address address) {
-    if (listener_for(MY_HOST, address) != NONE)
+    if (tcp_has_listener(address))
         return FAIL(EADDRINUSE);
     for (int listener = 0; listener < LISTENERS_MAX; listener++)
         if (!network->listeners[listener].is_used) {

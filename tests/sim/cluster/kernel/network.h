@@ -28,6 +28,7 @@ typedef struct {
 End *end_at(int end);
 uint16_t free_port(void);
 int host_named(const char *name);                           /* NONE if there is none */
+bool tcp_has_listener(Address address);
 int tcp_listen(Address address);                            /* a listener, or -1 and errno */
 int tcp_accept(int listener);                               /* an end, or -1 and errno */
 bool tcp_can_accept(int listener);

@@ -73,6 +73,8 @@ EXPORT int bind(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
     Address wanted = address_in(address.__sockaddr__);
     if (wanted.ip && wanted.ip != LOOPBACK && wanted.ip != kernel->hosts[MY_HOST].ip)
         return FAIL(EADDRNOTAVAIL);
+    if (tcp_has_listener(wanted))
+        return FAIL(EADDRINUSE);
     descriptors[fd].bound = (Address){wanted.ip, wanted.port ?: free_port()};
     return 0;
 }
