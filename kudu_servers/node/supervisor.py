@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from consensus.transport.addresses import split_address
 from kudu_servers.base.event_loop import ServerLoop
+from kudu_servers.node.copies import refuse_copy
 from kudu_servers.node.directory import NodeLock, Record, read_arguments, read_record, write_arguments, write_record
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.servers import NodeServers
@@ -138,7 +139,10 @@ def claim(directory: str, settings: Settings, held: contextlib.ExitStack) -> Rec
     before = read_record(directory)
     members = {} if before is None else dict(before.members)
     address = settings.address or (None if before is None else before.address)
-    if address is None or (settings.address is None and len(members) < 2 and not _reserve(address, held)):
+    if address is None:
+        address = _reserve_any(held)
+    elif settings.address is None and len(members) < 2 and not _reserve(address, held):
+        refuse_copy(directory, settings, address)
         address = _reserve_any(held)
     settings.bind_address(address)
     if before is not None and before.address in members:

@@ -6,9 +6,11 @@ import contextlib
 import dataclasses
 import errno
 import http.client
+import itertools
 import logging
 import os
 import pickle
+import shutil
 import socket
 
 import pytest
@@ -23,6 +25,7 @@ from kudu_storage import Tablet, schema_of
 from kudu_storage.client import Partitioning
 from kudu_storage.errors import (
     ConnectionLost,
+    DirectoryLocked,
     InvalidArgument,
     KuduNotFound,
     RowErrors,
@@ -105,6 +108,19 @@ def test_a_node_without_peers_moves_if_its_port_is_taken(tmp_path):
         node.ready(WAIT_S)
         assert not node.address.endswith(f":{port}")
         assert node.table("t").get(1) == (1, "kept")
+
+
+def test_a_copy_of_a_directory_opens_only_while_the_original_is_closed(tmp_path):
+    with Node.open(tmp_path / "original") as node:
+        node.table("t", create=SCHEMA).upsert((1, "both"))
+    shutil.copytree(tmp_path / "original", tmp_path / "copy")
+    for key, (running, refused) in enumerate(itertools.permutations(["original", "copy"]), 2):
+        with Node.open(tmp_path / running) as node:
+            with pytest.raises(DirectoryLocked, match=f"already runs at {node.address}"):
+                Node.open(tmp_path / refused)
+            table = node.table("t")
+            table.upsert((key, running))
+            assert [row for row in map(table.get, (1, 2, 3)) if row] == [(1, "both"), (key, running)]
 
 
 def test_values_are_strict_and_rejected_rows_raise(node):
