@@ -1,7 +1,7 @@
-"""Keeps a node without peers from starting while a copy of its directory, or the original, is served.
+"""Keeps a lone node from moving while a copy of its directory, or the original, is served at its former address.
 
-A node whose port is taken moves, but its catalog and its tablets still name the former address. Servers that run there
-with the same UUIDs would get its writes.
+Its master would find that rival only later, and its tablet server would then mark its files as a copy for good. A rival
+that does not respond is not found here, but gets none of this node's writes either (node/servers.S4).
 """
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ASK_S: Final = 2.0
 
 
 def refuse_copy(directory: str, settings: Settings, address: str) -> None:
-    """Raise DirectoryLocked if a server at this node's address has the UUID of one in the directory. Blocks."""
+    """Raise DirectoryLocked if a server at this address has the UUID of one in the directory. Blocks."""
     async def has_twin(servers: Servers, name: str, at: str) -> bool:
         try:
             uuid = server_instance(server_roots(os.path.join(directory, name), "", "")).uuid

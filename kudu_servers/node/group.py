@@ -67,7 +67,8 @@ class Group:
             found[own] = (record and record.trouble) or found.get(own, "it is starting")
         while True:
             survey = Survey(directory, own, names, found)
-            more = {*survey.members, *(settings.peers.values() if survey.leader is None else ())} - found.keys()
+            members = () if survey.is_alone else survey.members     # It may have moved (node/servers.S4).
+            more = {*members, *(settings.peers.values() if survey.leader is None else ())} - found.keys()
             if not more:
                 return survey
             found |= await describe_all(self._servers, more, timeout_s)

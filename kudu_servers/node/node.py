@@ -91,7 +91,7 @@ class Node:
         Raises:
             InvalidArgument: An argument is wrong, or the directory belongs to another node or holds something else.
             ConnectionLost: The node cannot listen on its ports.
-            DirectoryLocked: A node without `peers` already runs at its address, from a copy of the directory.
+            DirectoryLocked: The node is a group by itself, and already runs from a copy of the directory.
             DiskError, CorruptionError: The directory cannot be used.
         """
         return cls._open(path, check_not_a_tablet, me=me, peers=peers, tls=tls, insecure=insecure, listen=listen,

@@ -45,6 +45,8 @@ class Replication:
         if (catalog := self._master.catalog_manager.tablet) is None:
             return {}
         config = catalog.member.raft.state.configs.committed
+        if [peer.peer_id for peer in config.peers] == [self._master.uuid]:      # It may have moved (node/servers.S4).
+            return {node_address(join_address(*self._master.base.advertised[0])): True}
         return {node_address(peer.address): peer.peer_id in config.voters for peer in config.peers if peer.address}
 
     def names(self) -> dict[str, str]:

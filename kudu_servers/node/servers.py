@@ -5,6 +5,8 @@
  S2  A node that has replicas founds no group. Its master gets the catalog from its peers or, without any, rebuilds it.
  S3  A node that a recovery has given up sets its files aside before a server starts: its logs may contradict the
      group's under the same terms.
+ S4  A lone node that has moved sends no client to its former address, although its Raft configurations still have it.
+     It may be a copy, whose original would take the writes and give the status.
 Runs on the servers' event loop; an executor does the file I/O.
 """
 from __future__ import annotations
@@ -22,7 +24,7 @@ from kudu_servers.base.access import Callers
 from kudu_servers.base.directories import is_formatted
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.master.catalog_manager import is_loss
-from kudu_servers.master.group import placeholder_of
+from kudu_servers.master.group import host_port, placeholder_of
 from kudu_servers.master.joining import SAME_LIST
 from kudu_servers.master.server import Master
 from kudu_servers.node.descriptions import Description, describe_all, node_service, replicas_of
@@ -44,6 +46,7 @@ from kudu_storage.fs.file_system import contents, server_instance
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER, TABLET_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.set_aside import set_aside
+from kudu_storage.protos import pb
 
 _TICK_S: Final = 0.2
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.05, 2.0
@@ -114,10 +117,14 @@ class NodeServers:
     def _needs_own_catalog(self) -> bool:
         return self._is_alone and self._has_replicas() and not contents(self._roots(NODE_MASTER).wal_root)
 
-    async def _is_given_up(self) -> bool:
+    async def _stored_uuid(self, name: str) -> str | None:
         try:
-            uuid = (await in_thread(server_instance, self._roots(NODE_MASTER))).uuid
+            return (await in_thread(server_instance, self._roots(name))).uuid
         except (KuduStorageError, OSError):
+            return None
+
+    async def _is_given_up(self) -> bool:
+        if (uuid := await self._stored_uuid(NODE_MASTER)) is None:
             return False
         servers = Servers(connection_options(tls=self._settings.tls))
         try:
@@ -186,6 +193,8 @@ class NodeServers:
         record = self._record
         master = Master(**self._settings.master_flags(self._directory, record.address, record.members))
         master.catalog_manager.joining.may_found = self._settings.may_found and not await in_thread(self._has_replicas)
+        if (uuid := await self._stored_uuid(NODE_TSERVER)) is not None:     # It may have moved (S4).
+            master.tservers.expected[uuid.encode()] = pb.HostPortPB(**host_port(record.address))
         replication = Replication(master)
         try:
             async with master:

@@ -101,6 +101,12 @@ class Survey:
         self.outsiders = {at for one in self.nodes.values() for at in one.outsiders}
         self.full = [at for at in self.members if at in self.nodes and self.nodes[at].is_full]
 
+    @property
+    def is_alone(self) -> bool:
+        """Whether this node's own catalog has no other member."""
+        catalog = self._replicas(CATALOG).get(self.address)
+        return catalog is not None and list(catalog.peers) == [catalog.uuid]
+
     def name(self, address: str) -> str:
         if address in self.nodes:
             return self.nodes[address].name

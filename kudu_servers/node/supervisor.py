@@ -139,12 +139,12 @@ def claim(directory: str, settings: Settings, held: contextlib.ExitStack) -> Rec
     before = read_record(directory)
     members = {} if before is None else dict(before.members)
     address = settings.address or (None if before is None else before.address)
-    if address is None:
-        address = _reserve_any(held)
-    elif settings.address is None and len(members) < 2 and not _reserve(address, held):
-        refuse_copy(directory, settings, address)
+    is_alone = len(members) < 2
+    if address is None or (settings.address is None and is_alone and not _reserve(address, held)):
         address = _reserve_any(held)
     settings.bind_address(address)
+    if before is not None and before.address != address and is_alone:
+        refuse_copy(directory, settings, before.address)
     if before is not None and before.address in members:
         members[address] = members.pop(before.address)
     record = Record(name_in(directory, settings, before), address, members)

@@ -157,7 +157,8 @@ def _describe(leader: Leader, peer: pb.RaftPeerPB, info: pb.TSInfoPB) -> None:
         info.CopyFrom(server.info)
     else:
         info.permanent_uuid = peer.permanent_uuid
-        info.rpc_addresses.extend([peer.last_known_addr] if peer.HasField("last_known_addr") else [])
+        if peer.HasField("last_known_addr"):
+            info.rpc_addresses.append(leader.tservers.expected.get(peer.permanent_uuid, peer.last_known_addr))
 
 
 def _check_span(message: pb.GetTableLocationsRequestPB) -> None:

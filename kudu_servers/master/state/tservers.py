@@ -133,11 +133,17 @@ class TServer:
 
 
 class TServers:
-    """The counterpart of Kudu's TSManager. The master's owner may replace `admits`, to keep replicas off servers."""
+    """The counterpart of Kudu's TSManager.
+
+    Attributes:
+        admits: The master's owner may replace it, to keep replicas off servers.
+        expected: The addresses that the owner knows, by UUID. Until such a server registers, clients are sent there.
+    """
 
     def __init__(self, base: ServerBase) -> None:
         self.by_uuid: dict[bytes, TServer] = {}
         self.admits: Callable[[TServer], bool] = lambda _: True
+        self.expected: dict[bytes, pb.HostPortPB] = {}
         self._base, self._flags = base, base.flags
         self._locations: dict[str, str] = {}
         self._started_at = time.monotonic()

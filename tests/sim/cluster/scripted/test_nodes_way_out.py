@@ -19,7 +19,7 @@ from support.files.way_out import copy_sparse, kind_of_file, strike
 from support.wal.stored_faults import FAULTS
 
 from kudu_servers import Node
-from kudu_storage.errors import DiskError, KuduStorageError, Timeout
+from kudu_storage.errors import DirectoryLocked, DiskError, KuduStorageError, Timeout
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.kinds import KINDS, Loss, Place, kind_of
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER
@@ -467,6 +467,32 @@ def test_each_event_that_leaves_a_lone_node_its_rows_heals_by_itself(tmp_path, e
     scene = Scene("a")
     event(scene, scene["a"], tmp_path)
     assert not scene.go_on(scene["a"])
+
+
+@cases("stall_s", [0, 2, 3, 8, 90], quick=[(3,)])
+def test_a_copy_of_a_lone_node_on_another_host_never_writes_into_its_original(stall_s):
+    """The original does not respond for `stall_s`, counted from the start of the copy."""
+    scene = Scene("a")
+    original, copy, key = scene["a"], scene.new_node("b"), len(scene.rows)
+    copy_while_it_runs(original, copy.directory)
+    copy.options |= {"me": "a", "peers": {"a": copy.address}}
+    if stall_s:
+        original.process.set_paused(True)
+        copy.start()
+        time.sleep(stall_s - 2)
+        original.process.set_paused(False)
+        time.sleep(3)       # Its master finds the rival, unless it has stopped looking.
+        if copy.call(Node.status).is_available:
+            copy.call(upsert, {key: b"copy"}, 15)
+            assert copy.call(rows_of, [key], "local") == {key: b"copy"}
+        else:
+            with pytest.raises(KuduStorageError):
+                copy.call(upsert, {key: b"copy"}, 15)
+    else:
+        with pytest.raises(DirectoryLocked, match=f"already runs at {original.address}"):
+            copy.start()
+    assert not original.call(rows_of, [key], "linearizable")
+    assert not scene.go_on(original)
 
 
 @pytest.mark.slow
