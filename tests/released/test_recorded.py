@@ -1,4 +1,4 @@
-"""The recorded interface of each release still holds, and what each release stored opens intact (README.md)."""
+"""The names of the last release still hold, and what each release has stored opens intact (README.md)."""
 from __future__ import annotations
 
 import json
@@ -7,30 +7,18 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
-from typing import Any
 
 import pytest
 
 HERE = Path(__file__).resolve().parent
-RELEASES = sorted(path.parent.name for path in HERE.glob("*/api.json"))
+RELEASES = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"]
 ARCHIVES = sorted(f"{path.parents[1].name}/{path.name.removesuffix('.tar.xz')}"
                   for path in HERE.glob("*/stored/*.tar.xz"))
 EMBEDDED = [archive for archive in ARCHIVES if archive.partition("/")[2].startswith(("log-", "tablet"))]
 # Left to the full tier. The first serves a guest process in real time, and the others take seconds.
 MARKS = {"0.4.0/log-shared-and-killed": pytest.mark.real_time, "0.4.0/log-encrypted": pytest.mark.slow,
-         "0.4.0/tablet-with-zone-maps": pytest.mark.slow}
-# Beginnings of the recorded names that only the objects of a running Raft group or cluster have.
-NEED_SERVERS = (
-    *(f"consensus.RaftReplica.{name}" for name in ("change_config().", "failure", "folder", "group", "machine",
-                                                   "name", "status().", "tablet_id", "threadsafe",
-                                                   "transfer_leadership().")),
-    *(f"consensus.local.LocalCluster.{name}" for name in ("folder", "servers", "tservers[].")),
-    *(f"kudu_storage.changes.{name}." for name in ("Deleted.keys()", "RangeAdded.hash_dimensions[]",
-                                                   "SchemaChanged.schema[]", "Upserted.rows()")),
-    *(f"kudu_storage.client.{name}." for name in ("Table.changes()", "Table.get()", "Table.to_arrow()",
-                                                  "Table.upsert_arrow()", "Table[]", "aio.Table.changes()")),
-    "consensus.StateMachine.apply(op).", "consensus.connect().",
-)
+         "0.4.0/tablet-with-zone-maps": pytest.mark.slow, "0.7.0/log-succession": pytest.mark.slow,
+         "0.7.0/tablet-succession": pytest.mark.slow}
 
 
 @pytest.fixture
@@ -46,44 +34,36 @@ def load(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], ModuleType]:
     return run
 
 
-def assert_all_hold(script: Path, *arguments: str, directory: Path) -> None:
+def output_if_all_hold(script: Path, *arguments: str, directory: Path) -> str:
     """A script exits with 0 also if it says NOT CHECKED, so its last line must be read too."""
     done = subprocess.run([sys.executable, script, *arguments], cwd=directory, capture_output=True, text=True)
     assert done.returncode == 0 and done.stdout.endswith(": all hold\n"), done.stdout + done.stderr
+    return done.stdout
 
 
-def test_every_release_has_an_interface_and_stored_data() -> None:
-    assert RELEASES[:6] == ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"]
+def test_every_release_has_stored_data() -> None:
     assert sorted({archive.partition("/")[0] for archive in ARCHIVES}) == RELEASES
     assert {path.name for path in HERE.glob("*/stored/*.json")} == {f"{Path(name).name}.json" for name in ARCHIVES}
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_names_signatures_and_commands_hold(release: str, load: Callable[[Path], ModuleType]) -> None:
-    check = load(HERE / release / "api_check.py")
-    recorded: dict[str, Any] = json.loads(check.API.read_text("utf-8"))
-    found = check.describe(*([] if release == "0.1.0" else [recorded]), with_servers=False)
-    recorded["names"] = {name: facts for name, facts in recorded["names"].items()
-                         if name in found["names"] or not name.startswith(NEED_SERVERS)}
-    differences = list(check.compare(recorded, found))
-    assert not differences, "\n".join(differences)
+def test_names_signatures_and_commands_hold(tmp_path: Path) -> None:
+    """The only differences are those in breaks.txt, and it lists no others."""
+    output = output_if_all_hold(HERE / RELEASES[-1] / "names_check.py", str(HERE / "breaks.txt"), directory=tmp_path)
+    assert "matches no difference" not in output, output
 
 
 @pytest.mark.parametrize("archive", [pytest.param(archive, marks=MARKS.get(archive, ())) for archive in EMBEDDED])
 def test_stored_logs_and_tablets_open_intact(archive: str, load: Callable[[Path], ModuleType]) -> None:
     release, name = archive.split("/")
-    difference_count = load(HERE / release / "stored/stored_check.py").check(name)      # None means NOT CHECKED.
-    assert difference_count == 0, "the output has the differences, or says what was not checked"
-
-
-@pytest.mark.real_time
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_whole_interface_holds_on_running_servers(release: str, tmp_path: Path) -> None:
-    assert_all_hold(HERE / release / "api_check.py", directory=tmp_path)
+    script = load(HERE / release / "stored/stored_check.py")
+    if release < "0.7.0":       # These count the differences, and return None for NOT CHECKED. Later ones raise.
+        assert script.check(name) == 0, "the output has the differences, or says what was not checked"
+    else:
+        script.check(name, json.loads((script.HERE / f"{name}.json").read_text("utf-8")))
 
 
 @pytest.mark.real_time
 @pytest.mark.parametrize("archive", [archive for archive in ARCHIVES if archive not in EMBEDDED])
 def test_stored_replicas_clusters_and_backups_open_intact(archive: str, tmp_path: Path) -> None:
     release, name = archive.split("/")
-    assert_all_hold(HERE / release / "stored/stored_check.py", name, directory=tmp_path)
+    output_if_all_hold(HERE / release / "stored/stored_check.py", name, directory=tmp_path)

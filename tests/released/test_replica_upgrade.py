@@ -1,4 +1,4 @@
-"""A group of RaftReplicas serves errors and reads while its members move between an earlier release and this one."""
+"""A group of RaftReplicas serves errors and reads while its members move between the previous release and this."""
 from __future__ import annotations
 
 import contextlib
@@ -10,7 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from released.earlier_build import COMMIT, COMPARING_COMMIT, SHARING_COMMIT, earlier_packages
+from released.earlier_build import earlier_packages
 from support.replicas.replica_process import free_addresses
 from support.waiting import WAIT_S, wait_until
 
@@ -118,21 +118,18 @@ def test_members_are_upgraded_rolled_back_and_upgraded_again(group):
             start(name, str(packages))
         write_and_read()
         for name, own in [("a", ""), ("b", ""), ("a", str(packages)), ("a", ""), ("c", "")]:
-            if name == "c":
-                assert "before 0.5.0" in client.status(WAIT_S).members[2].problem
             stop(name)
             write_and_read()
             start(name, own)
             write_and_read()
-        assert client.status(WAIT_S).is_healthy
+        wait_until(lambda: client.status(WAIT_S).is_healthy)
         for name in peers:
             stop(name)
 
 
 @pytest.mark.parametrize("kind", ["InMemory", "OnDisk"])
-@pytest.mark.parametrize("commit", [COMPARING_COMMIT, SHARING_COMMIT])
-def test_a_rolling_upgrade_under_load_and_with_errors_stops_no_member(group, commit, kind):
-    old, (peers, _, start, stop) = str(earlier_packages(commit)), group
+def test_a_rolling_upgrade_under_load_and_with_errors_stops_no_member(group, kind):
+    old, (peers, _, start, stop) = str(earlier_packages()), group
     is_over, numbers = threading.Event(), []
 
     def write(writer):
@@ -169,9 +166,8 @@ def test_a_rolling_upgrade_under_load_and_with_errors_stops_no_member(group, com
         stop(name)
 
 
-@pytest.mark.parametrize("commit", [COMMIT, COMPARING_COMMIT, SHARING_COMMIT])
-def test_a_learner_of_an_earlier_release_is_promoted(tmp_path, group, commit):
-    old, (peers, _, start, stop) = str(earlier_packages(commit)), group
+def test_a_learner_of_the_previous_release_is_promoted(tmp_path, group):
+    old, (peers, _, start, stop) = str(earlier_packages()), group
 
     def c_is_a_voter():
         return any(one.name == "c" and one.is_voter for one in client.status(WAIT_S).members)

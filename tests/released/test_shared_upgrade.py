@@ -1,7 +1,6 @@
-"""During an upgrade by reload, workers of an earlier release and of this one use a directory. No request fails.
+"""During an upgrade by reload, workers of the previous release and of this one use a directory. No request fails.
 
-Those of 0.6.0 share a log or a tablet with this release, and with it the consumers, log GC, the archive and the scrub.
-Those of 0.4.0 share only a tablet. Of a log, the later workers wait until the earlier ones have closed it.
+They share a log or a tablet, and with it the consumers, log GC, the archive and the scrub.
 """
 from __future__ import annotations
 
@@ -14,7 +13,7 @@ import sys
 import time
 
 import pytest
-from released.earlier_build import COMMIT, SHARING_COMMIT, earlier_packages
+from released.earlier_build import earlier_packages
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
@@ -76,9 +75,8 @@ print(len(written), flush=True)
 
 @pytest.mark.parametrize("releases", [("old", "new"), ("new", "old")], ids=["upgrade", "rollback"])
 @pytest.mark.parametrize("kind", ["log", "tablet"])
-@pytest.mark.parametrize("commit", [COMMIT, SHARING_COMMIT], ids=["0.4.0", "0.6.0"])
-def test_workers_of_two_releases_replace_each_other(tmp_path, commit, releases, kind):
-    packages, take_turns = earlier_packages(commit), kind == "log" and commit == COMMIT
+def test_workers_of_two_releases_replace_each_other(tmp_path, releases, kind):
+    packages = earlier_packages()
 
     def start(name):
         own = str(packages) if name.startswith("old") else ""
@@ -90,8 +88,6 @@ def test_workers_of_two_releases_replace_each_other(tmp_path, commit, releases, 
 
     def use_all():
         for name, worker in workers.items():
-            if take_turns and name[:3] != next(iter(workers))[:3]:
-                continue
             print(file=worker.stdin, flush=True)
             counts[name] = int(worker.stdout.readline())
 
@@ -110,7 +106,7 @@ def test_workers_of_two_releases_replace_each_other(tmp_path, commit, releases, 
         with Log.open(tmp_path / "log") as log:
             keys = [payload.decode() for payload in log.payloads()]
         turns = [release for release, _ in itertools.groupby(key[:3] for key in keys)]
-        assert turns == list(releases) if take_turns else len(turns) > len(releases)
+        assert len(turns) > len(releases)
     else:
         with Tablet.open(tmp_path / "table") as tablet:
             keys = sorted((key for key, count in tablet.scanner() if count == 1), key=lambda key: int(key.split()[1]))
@@ -125,7 +121,7 @@ import kudu_storage
 from kudu_storage import Log, Tablet, archive, schema_of
 
 name, packages, kind = sys.argv[1:]
-assert kudu_storage.__file__.startswith(packages) and (kudu_storage.__version__ == "0.6.0") == bool(packages)
+assert kudu_storage.__file__.startswith(packages)
 options = {"shared": True, "archive": "archive", "scrub": 0.2, "segment_size": "64KiB"}
 if kind == "log":
     store = log = Log.open("store", create=True, **options)
@@ -181,10 +177,10 @@ store.close()
 
 
 class Service:
-    """A process that runs SERVICE. It is of 0.6.0 if its name begins with "old"."""
+    """A process that runs SERVICE. It is of the previous release if its name begins with "old"."""
 
     def __init__(self, name, kind, directory, stack):
-        own = str(earlier_packages(SHARING_COMMIT)) if name.startswith("old") else ""
+        own = str(earlier_packages()) if name.startswith("old") else ""
         self.name = name
         self.process = stack.enter_context(subprocess.Popen(
             [sys.executable, "-c", SERVICE, name, own, kind], cwd=directory, stdin=subprocess.PIPE,
@@ -290,7 +286,7 @@ def test_two_releases_share_consumers_log_gc_the_archive_and_the_scrub(tmp_path,
 def test_a_guest_reads_the_changes_and_ranges_of_an_owner_of_the_previous_release(tmp_path):
     program = ("import sys; from kudu_storage import Tablet, schema_of\n"
                "with Tablet.open('t', create=schema_of({'id': 'int64 key'}), shared=True): input('open\\n')")
-    environment = {**os.environ, "PYTHONPATH": str(earlier_packages(SHARING_COMMIT))}
+    environment = {**os.environ, "PYTHONPATH": str(earlier_packages())}
     with subprocess.Popen([sys.executable, "-c", program], cwd=tmp_path, env=environment, text=True,
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
         assert owner.stdout.readline() == "open\n"

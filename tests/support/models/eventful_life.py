@@ -8,15 +8,11 @@ from __future__ import annotations
 import abc
 import contextlib
 import copy
-import json
-import os
 import random
 import shutil
-import subprocess
-import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -26,29 +22,6 @@ from support.models.recovery_model import Life, rows_in
 from kudu_storage import Log, archive, backup_directory, rebuild
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, InvalidArgument
-
-_EARLIER_RELEASE = """
-import json, sys
-import kudu_storage
-from kudu_storage import Log, Tablet
-
-job = json.loads(sys.argv[1])
-assert kudu_storage.__file__.startswith(job["packages"])
-options = {"archive": job["archive"], "key": job["key"] and bytes.fromhex(job["key"]), "durability": "os"}
-with (Tablet if "rows" in job else Log).open(job["live"], **options) as store:
-    log = store.log if "rows" in job else store
-    if "kept" in job:
-        log.truncate_after(job["kept"])
-        log.term += job["term_step"]
-    for row in job.get("rows", ()):
-        store.upsert(row)
-        store.flush()
-    for payload in job.get("payloads", ()):
-        log.append(payload.encode()).wait()
-    store.backup(job["backup"])
-    if job["collects"]:
-        log.gc()
-"""
 
 
 class State(NamedTuple):
@@ -85,17 +58,13 @@ class EventfulLife(abc.ABC):
     @abc.abstractmethod
     def content_in(self, path: Path) -> Any: ...
 
-    @abc.abstractmethod
-    def plan_writes(self) -> dict[str, Any]:
-        """Change the model, and return the job that makes another program do the same."""
-
-    def live_through(self, count: int, more: Sequence[Callable[[], None]] = ()) -> None:
+    def live_through(self, count: int) -> None:
         events = [self.serve, self.look_into_backup, self.drill, self.choose, self.move, self.forget_option,
-                  self.store_backup, self.expire, *more]
+                  self.store_backup, self.expire]
         self.serve()
         backup_directory(self.live, self.new_backup(), key=self.key)
         self.store_backup()
-        for event in self.random.sample([*more, *self.random.choices(events, k=count)], count + len(more)):
+        for event in self.random.sample(self.random.choices(events, k=count), count):
             self.events.append(event.__name__)
             event()
             self.check(State(None, self.content(), self.backups, self.branch))
@@ -176,18 +145,6 @@ class EventfulLife(abc.ABC):
                 getattr(store, "log", store).gc()
         self.serve(0)
 
-    def run_earlier_release(self, packages: Path) -> None:
-        job = {**self.plan_writes(), "packages": str(packages), "live": str(self.live),
-               "archive": self.random.choice([str(self.archive), None]), "collects": self.random.random() < 0.5,
-               "key": self.key and self.key.hex()}
-        if "kept" in job:
-            self.has_stored_backup = False
-            self.lost_backups.update(self.backups)
-        self.has_fork = True        # It continues any timeline that fits, and records no truncation.
-        subprocess.run([sys.executable, "-c", _EARLIER_RELEASE, json.dumps({**job, "backup": str(self.new_backup())})],
-                       env={**os.environ, "PYTHONPATH": str(packages)}, cwd=self.root, check=True)
-        self.serve(0)
-
     # -- checks --------------------------------------------------------------------------------------------------------
     def check(self, state: State) -> None:
         is_certain = state.at is None and self.has_stored_backup and not self.has_fork
@@ -242,12 +199,6 @@ class EventfulTablet(EventfulLife):
     def content_in(self, path: Path) -> Any:
         return rows_in(path, self.key, read_only=True)
 
-    def plan_writes(self) -> dict[str, Any]:
-        rows = [{"id": self.random.randrange(60), "text": self.random.randbytes(4).hex()} for _ in range(4)]
-        for row in rows:
-            self.life.rows.setdefault(row["id"], dict(self.life.added)).update(row)
-        return {"rows": rows}
-
 
 class Entries(dict):
     """Payloads by index. A log equals them if it has their end, since log GC removes the beginning."""
@@ -291,7 +242,3 @@ class EventfulLog(EventfulLife):
     def content_in(self, path: Path) -> dict[int, str]:
         with Log.open(path, key=self.key, read_only=True) as log:
             return dict(enumerate((bytes(payload).decode() for payload in log.payloads()), log.first_index))
-
-    def plan_writes(self) -> dict[str, Any]:
-        cut = {"kept": self._cut(min(self.content_in(self.live)))} if self.random.random() < 0.5 else {}
-        return {**cut, "term_step": self.elections.randrange(2), "payloads": self._more()}

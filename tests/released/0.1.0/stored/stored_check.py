@@ -1,11 +1,10 @@
-# ruff: noqa: E501
 """Opens data that an earlier version stored, and compares all of it with what was written then.
 
     python stored_check.py [NAME ...]       all that lie beside this file, or some: log-codecs tablet-types ...
 
 For each NAME.tar.xz beside this file: unpack it into a temporary folder, open it, compare everything with NAME.json,
 write on, close, open again, compare again. One line a difference; exit 1 if there is any. Only kudu_storage and
-consensus are needed; servers listen on 127.0.0.1 only. make.py made the files.
+consensus are needed; servers listen on 127.0.0.1 only.
 """
 from __future__ import annotations
 

@@ -1,11 +1,10 @@
-# ruff: noqa: E501
 """Opens data that version 0.2.0 stored, and compares all of it with what was written then.
 
     python stored_check.py [NAME ...]       all that lie beside this file, or some: cluster-killed tablet-history ...
 
 For each NAME.tar.xz beside this file: unpack it into a temporary folder, open it or start its servers, compare
 everything with NAME.json, write on, end it, open it again, compare again. One line a difference; exit 1 if there is any.
-Servers listen on 127.0.0.1 only. make.py made the files.
+Servers listen on 127.0.0.1 only.
 
 A cluster's ports are in its metadata. Where they stay taken for PORTS_WAIT_S, or the extra `security` is missing for the
 secured one, a line says NOT CHECKED, and so does the last one; that alone is no failure.
@@ -33,7 +32,7 @@ from typing import Any
 
 import kudu_storage.client as kudu
 from consensus import NotLeader, RaftReplica, StateMachine
-from consensus.local import LocalCluster
+from kudu_servers import LocalCluster
 from kudu_storage import Log, Tablet
 from kudu_storage.rpc import Channel, ConnectionOptions, Credentials, EncryptionPolicy, Proxy
 

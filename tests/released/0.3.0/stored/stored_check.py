@@ -1,11 +1,10 @@
-# ruff: noqa: E501
 """Opens data that version 0.3.0 stored, and compares all of it with what was written then.
 
     python stored_check.py [NAME ...]       all archives beside this file, or some of them: backups ...
 
 For each NAME.tar.xz beside this file, the check unpacks it into a temporary directory, opens it or starts its servers,
 compares everything with NAME.json, writes to it, and compares again. It prints a line for each difference, and exits
-with 1 if there is any. Servers listen on 127.0.0.1 only. make.py made the files. The comparisons of tables and tablets
+with 1 if there is any. Servers listen on 127.0.0.1 only. The comparisons of tables and tablets
 are those of the check for 0.2.0.
 
 A cluster's ports are in its metadata. If they stay taken for two minutes, or pyarrow is missing for the backups, a line
@@ -33,7 +32,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from consensus import LocalCluster, TabletServer
+from kudu_servers import LocalCluster, TabletServer
 from kudu_storage import Tablet
 from kudu_storage.backup import backup_table, restore_table
 from kudu_storage.changes import Checkpoint, Deleted, RangeDropped, SchemaChanged, Upserted
@@ -173,7 +172,7 @@ def check_killed_cluster(folder: Path, truth: dict[str, Any], diff: Differences)
                 if asyncio.run(clock_of(server)) < bound:
                     diff.add(f"{server.name}: its clock is below the bound in the file clock-bound")
             for name, column in truth["being_added"].items():
-                if not eventually(lambda: column in client.table(name).schema.names):       # noqa: B023
+                if not eventually(lambda: column in client.table(name).schema.names):
                     diff.add(f"table {name}: the interrupted alteration, which adds column {column}, does not finish")
             earlier._compare_cluster(cluster, client, truth, "", diff)
             _compare_servers(cluster, client, truth, diff)

@@ -1,11 +1,10 @@
-# ruff: noqa: E501
 """Opens data that version 0.4.0 stored, and compares all of it with what was written then.
 
     python stored_check.py [NAME ...]       all archives beside this file, or some of them: log-encrypted ...
 
 For each NAME.tar.xz beside this file, the check unpacks it into a temporary directory, opens it or starts its servers,
 compares everything with NAME.json, writes to it, and compares again. It prints a line for each difference, and exits
-with 1 if there is any. Servers listen on 127.0.0.1 only. make.py made the files. The comparisons of logs, tablets,
+with 1 if there is any. Servers listen on 127.0.0.1 only. The comparisons of logs, tablets,
 tables, change streams and copies are those of the checks for 0.2.0 and 0.3.0.
 
 All keys here are test keys. They are public, and protect nothing.
@@ -175,7 +174,7 @@ def check_logs(folder: Path, truth: dict[str, Any], diff: Differences) -> None:
                 require_error("MissingKey", functools.partial(Log.open, path, key=key_of(key)),
                               f"opening with the {key} key before the rotation is finished", one)
             rotate_key(folder, path)
-        require_key(lambda key: Log.open(path, key=key).close(), old, "encrypted", one)      # noqa: B023
+        require_key(lambda key: Log.open(path, key=key).close(), old, "encrypted", one)
         _compare_consumers(copy_of(path, "consumed"), old, one)
         if old.get("was_shared"):
             _share_again(copy_of(path, "shared"), old, one)
@@ -233,7 +232,7 @@ def check_tablets(folder: Path, truth: dict[str, Any], diff: Differences) -> Non
 def _compare_history(tablet: Any, old: dict[str, Any], where: str, diff: Differences) -> None:
     compare_checkpoints(tablet, old, where, diff)
     for at, error in old.get("refused_snapshots", {}).items():
-        require_error(error, lambda: tablet.scanner().set_snapshot(int(at)).read_all_tuples(),       # noqa: B023
+        require_error(error, lambda: tablet.scanner().set_snapshot(int(at)).read_all_tuples(),
                       f"{where}: a scan of collected history", diff)
     for position, wanted in old.get("descending", ()):
         diff.same(f"{where}: a descending scan that resumes, row", wanted,
@@ -332,7 +331,7 @@ def compare_predicates(tablet: Any, rows: list[tuple[Any, ...]], turn: str, diff
         bounds = {zoned_row(0, zone * ZONE_ROWS + end)[place] for zone in range(7) for end in (0, ZONE_ROWS - 1)} - {None}
         for bound in sorted(bounds):
             for sign, holds in COMPARISONS.items():
-                compare(f"{sign} {bound!r:.90}", holds(column, bound), lambda value: holds(value, bound))    # noqa: B023
+                compare(f"{sign} {bound!r:.90}", holds(column, bound), lambda value: holds(value, bound))
         compare("in_list()", column.in_list(list(bounds)), bounds.__contains__)
         if wrong:
             diff.add(f"{turn}column {name}: {wrong[0]}; {len(wrong)} predicates differ")
@@ -402,7 +401,7 @@ def check_replicas(folder: Path, truth: dict[str, Any], diff: Differences) -> No
             pass
 
     for name, old in truth["groups"].items():
-        require_key(lambda key: asyncio.run(start(folder / name, old, key)), old, name, diff)      # noqa: B023
+        require_key(lambda key: asyncio.run(start(folder / name, old, key)), old, name, diff)
         asyncio.run(_check_group(folder / name, old, name, diff))
 
 

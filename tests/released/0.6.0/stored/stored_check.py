@@ -4,7 +4,7 @@
 
 For each NAME.tar.xz beside this file, the check unpacks it into a temporary directory, opens or restores it, compares
 everything with NAME.json, writes to it, and compares again. It prints a line for each difference, and exits with 1 if
-there is any. Replicas use no sockets. make.py made the files. The test keys, and the comparisons of logs and tablets,
+there is any. Replicas use no sockets. The test keys, and the comparisons of logs and tablets,
 are those of the earlier checks.
 
 Without pydantic, a line says NOT CHECKED, and so does the last one; that alone is no failure.
@@ -58,14 +58,14 @@ def require_manifest(directory: Path, open_at: Any, where: str, diff: Difference
     for end, choose in ("first", min), ("last", max):
         copy = copy_of(directory, f"without its {end} segment")
         choose(copy.rglob("wal-[0-9]*")).unlink()
-        require_error("CorruptionError", lambda: open_at(copy).close(),      # noqa: B023
+        require_error("CorruptionError", lambda: open_at(copy).close(),
                       f"{where}: opening without its {end} segment", diff)
 
 
 def check_logs(folder: Path, truth: dict[str, Any], diff: Differences) -> None:
     for name, old in truth["logs"].items():
         key = key_of(old["key"])
-        require_manifest(folder / name / "log", lambda path: Log.open(path, key=key), name, diff)      # noqa: B023
+        require_manifest(folder / name / "log", lambda path: Log.open(path, key=key), name, diff)
         copy = copy_of(folder / name / "log", "without consumers' files")
         for path in copy.glob(".kudu-storage.consumer.*"):
             path.unlink()
@@ -100,7 +100,7 @@ def _compare_archived(folder: Path, entries: list[str], diff: Differences) -> No
 def check_tablets(folder: Path, truth: dict[str, Any], diff: Differences) -> None:
     for name, old in truth["stores"].items():
         one, key = Differences(f"{diff.name}: tablet {name!r}"), key_of(old["key"])
-        require_manifest(folder / name / "kudu", lambda path: Tablet.open(path, key=key), name, diff)      # noqa: B023
+        require_manifest(folder / name / "kudu", lambda path: Tablet.open(path, key=key), name, diff)
         if name == "shared":
             with Tablet.open(copy_of(folder / name / "kudu", "shared"), shared=True) as tablet:
                 one.same("shared again, row", old["tables"]["table"]["rows"], contents(tablet)[1:])
