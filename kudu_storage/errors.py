@@ -854,8 +854,18 @@ class TransactionAborted(TabletError):
     kind = "transaction_aborted"
 
 
-class RowErrors(TabletError):
-    """Some operations of a flush were rejected. All the others were applied.
+class KuduBadStatus(TabletError):
+    """The base class of RowErrors and ClusterError, under its name in kudu-python."""
+
+    kind = "bad_status"
+    status = "IO error"
+    """Kudu's name for the status, such as "Timed out". Kudu reports rejected rows as "IO error"."""
+    code = 5
+    """The status as a kudu.AppStatusPB.ErrorCode number."""
+
+
+class RowErrors(KuduBadStatus):
+    """Some operations of a write were rejected. All the others were applied, so a timeout is never this error.
 
     Args:
         errors: The row errors, up to the number that is kept.
@@ -897,31 +907,20 @@ class HistoryDiverged(CheckpointExpired):
 
 
 # -- clusters ----------------------------------------------------------------------------------------------------------
-class ClusterError(RowErrors):
-    """A cluster returned an error, or none of its servers responded. The client exports it as KuduBadStatus.
+class ClusterError(KuduBadStatus):
+    """A cluster returned an error, or none of its servers responded.
 
-    It derives from RowErrors, which has been exported as KuduBadStatus since 0.1.0, so that one `except KuduBadStatus`
-    catches both. The attribute `repeated` is True if an earlier attempt, whose response was lost, may have taken
-    effect.
-
-    Args:
-        status: Kudu's name for the status, such as "Already present" or "Timed out".
-        code: The status as a kudu.AppStatusPB.ErrorCode number.
+    The attribute `repeated` is True if an earlier attempt, whose response was lost, may have taken effect.
     """
 
     kind = "cluster"
     fields = (*KuduStorageError.fields, "status", "code")
 
     def __init__(self, detail: str, *, status: str = "Unknown error", code: int = 999, **place: Any) -> None:
-        KuduStorageError.__init__(self, detail, **place)
-        self.errors = ()
-        self.count = 0
+        super().__init__(detail, **place)
         self.status = status
         self.code = code
         self.repeated = False
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return KuduStorageError.__reduce__(self)
 
     def __str__(self) -> str:
         return KuduStorageError.__str__(self)

@@ -12,7 +12,7 @@ import pytest
 
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import LocalServer
-from kudu_storage.errors import ClusterError, NotFound, ServerFailed
+from kudu_storage.errors import KuduBadStatus, NotFound, ServerFailed
 
 if TYPE_CHECKING:
     from kudu_storage.client import Schema, Table
@@ -144,7 +144,7 @@ def table_maker(cluster: LocalCluster, test_name: str) -> Iterator[Callable[...,
     client = cluster.connect()
     yield make
     restore(cluster)
-    with contextlib.suppress(ClusterError):     # rows that the test left in its sessions may be refused
+    with contextlib.suppress(KuduBadStatus):    # rows that the test left in its sessions may be refused
         client.close()
     with cluster.connect() as cleaner:
         names = {table.name for table in made}

@@ -1,4 +1,4 @@
-"""The client and its tables, with a node's defaults: strict values, raised row errors and linearizable lookups."""
+"""The client and its tables, with a node's defaults: strict values and linearizable lookups."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,7 +22,7 @@ from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.partial_row import StrictRow
-from kudu_storage.table.methods import At, with_defaults
+from kudu_storage.table.methods import At
 from kudu_storage.table.result import Row
 
 Consistency = Literal["linearizable", "local"]
@@ -67,9 +67,8 @@ class _Lookups(OpenTable):
             cluster, self.client.home.tserver, keys, self._lookup(cluster, keys, None, timeout, True))
 
 
-@with_defaults(Table, on_error="raise")
 class NodeTable(_Lookups, Table):
-    """A table of a `Node`. It is the client's `Table`, but `on_error` is "raise", and lookups are linearizable."""
+    """A table of a `Node`. It is the client's `Table`, but lookups are linearizable."""
 
     _open: Callable[[], NodeTable]
 
@@ -133,7 +132,6 @@ class NodeTable(_Lookups, Table):
         return _reopened, (self.client.settings, self.name, self.id)
 
 
-@with_defaults(aio.Table, on_error="raise")
 class AsyncNodeTable(_Lookups, aio.Table):
     """A table of a `Node` for asyncio, with the defaults of `NodeTable`. A local lookup never waits for a disk."""
 

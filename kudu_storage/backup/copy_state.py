@@ -223,7 +223,7 @@ def _write(table: Table, kind: str, rows: Sequence[tuple[Any, ...]], timeout_s: 
     """Write rows that have the table's first columns. Returns whether all were accepted."""
     columns = Schema(_SCHEMA.columns[:len(rows[0])])
     data = ScanResult(columns, [ColumnBlock.from_tuples(columns, rows)])
-    return not table.apply_arrow(data, kind, timeout=timeout_s).refused
+    return not table.apply_arrow(data, kind, on_error="collect", timeout=timeout_s).refused
 
 
 def _state_table(client: Client, target_replicas: int, timeout_s: float) -> Table:

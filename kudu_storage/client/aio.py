@@ -266,11 +266,11 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
         return sum([count async for count in self._batches(len, counts=True)])
 
 
-@with_defaults(AsyncTableMethods, timeout=30.0, on_error="collect")
+@with_defaults(AsyncTableMethods, timeout=30.0)
 class Table(OpenTable, AsyncTableMethods[Scanner]):
     """An open table, created by Client.table(). Concurrent single-row writes are batched automatically.
 
-    Their `timeout` is the client's `write_timeout` by default. Any other is 30 seconds, and `on_error` is "collect".
+    Their `timeout` is the client's `write_timeout` by default. Any other is 30 seconds.
     """
 
     def __init__(self, client: Client, info: TableInfo) -> None:

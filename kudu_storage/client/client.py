@@ -42,7 +42,7 @@ from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
-from kudu_storage.errors import ClusterError
+from kudu_storage.errors import KuduBadStatus
 from kudu_storage.process.forks import PerProcess, process_lock
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.weak_members import WeakMembers
@@ -166,14 +166,14 @@ class Client(BaseClient):
     def _close(self, *, after_exception: bool) -> None:
         if self.is_shut_down:
             return
-        failures: list[ClusterError] = []
+        failures: list[KuduBadStatus] = []
         for session in self._sessions:
             try:
                 if after_exception:
                     session.drain_background()
                 else:
                     session.drain(also_manual=True)
-            except ClusterError as error:
+            except KuduBadStatus as error:
                 failures.append(error)
         self.run(self.cluster.disconnect(self._rpc_timeout_s))
         self._loop.release_sockets()

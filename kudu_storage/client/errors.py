@@ -3,13 +3,13 @@ from __future__ import annotations
 
 from kudu_storage.errors import (
     KuduAborted,
+    KuduBadStatus,
     KuduInvalidArgument,
     KuduNotAuthorized,
     KuduNotFound,
     KuduNotSupported,
 )
 from kudu_storage.errors import KuduStorageError as KuduException
-from kudu_storage.errors import RowErrors as KuduBadStatus
 
 __all__ = ["KuduAborted", "KuduBadStatus", "KuduException", "KuduInvalidArgument", "KuduNotAuthorized", "KuduNotFound",
            "KuduNotSupported"]

@@ -40,14 +40,24 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduStorageError
+from kudu_storage.errors import (
+    ClusterError,
+    ConditionFailed,
+    InvalidArgument,
+    KuduInvalidArgument,
+    KuduStorageError,
+    RowError,
+    RowErrors,
+)
 from kudu_storage.process.forks import process_lock
 from kudu_storage.process.process_end import at_process_end
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of
+from kudu_storage.table.methods import ERROR_LIMIT
 from kudu_storage.table.operations import FlushMode
+from kudu_storage.table.outcomes import error_of_row
 
 if TYPE_CHECKING:
     from kudu_storage.client.client import Client
@@ -61,18 +71,17 @@ METRICS: Final = ("successful_inserts", "insert_ignore_errors", "successful_upse
                   "successful_updates", "update_ignore_errors", "successful_deletes", "delete_ignore_errors")
 # Errors that get_pending_errors() may find; later ones are only counted.
 ERRORS_MAX: Final = 100_000
-_FLUSH_FAILED: Final = "failed to flush data: error details are available via KuduSession::GetPendingErrors()"
 _CUT_SHORT: Final = "the write was interrupted: the row may or may not have been written"
 
 
 class KuduError:
     """A failed write operation and its error, as returned by Session.get_pending_errors(). Not an exception."""
 
-    __slots__ = ("_operation", "code", "current", "message")
+    __slots__ = ("_is_rejection", "_operation", "code", "current", "message")
 
     def __init__(self, operation: WriteOperation, code: int, message: str,
-                 current: dict[str, Any] | None = None) -> None:
-        self._operation = operation
+                 current: dict[str, Any] | None = None, *, _is_rejection: bool = False) -> None:
+        self._operation, self._is_rejection = operation, _is_rejection
         self.code = code
         """Kudu's status code: 1 if the row was not found, 6 if it is already present."""
         self.message = message
@@ -90,6 +99,28 @@ class KuduError:
 
     def __repr__(self) -> str:
         return f"KuduError('{statuses.status_text(self.code, self.message)}')"
+
+
+class _Failures:
+    """The errors that one call is to raise."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._rejected: list[KuduError] = []
+        self._other: KuduError | None = None        # the first that is no rejection of its row, such as a timeout
+
+    def add(self, errors: list[KuduError]) -> None:
+        self.count += len(errors)
+        self._rejected += errors[:ERROR_LIMIT - len(self._rejected)]
+        self._other = self._other or next((error for error in errors if not error._is_rejection), None)
+
+    def raise_with(self, errors: list[KuduError]) -> None:
+        self.add(errors)
+        if self._other is not None:
+            raise statuses.cluster_error(statuses.IO_ERROR, f"failed to flush {self.count} operations: {self._other!r}",
+                                         advice="get_pending_errors()")
+        if self.count:
+            raise RowErrors([_row_error(error) for error in self._rejected], self.count)
 
 
 class _Sending:
@@ -147,7 +178,7 @@ class Session:
         self._timer: threading.Timer | None = None
         self._errors: list[KuduError] = []
         self._overflowed = False
-        self._had_errors = False                        # in the background, since the last flush()
+        self._unraised = _Failures()                    # in the background, since the last flush()
         self._pid = os.getpid()                         # last: other threads read it without a lock
 
     def _own(self) -> None:
@@ -213,8 +244,8 @@ class Session:
         """Buffer a write operation, or in the flush mode "sync" write it.
 
         Raises:
-            KuduBadStatus: The operation was already applied, lacks a key column or does not fit in the buffer; or, in
-                the mode "sync", it failed.
+            ClusterError: The operation was already applied, lacks a key column or does not fit in the buffer.
+            KuduBadStatus: In the mode "sync", as for flush().
         """
         self._own()
         try:
@@ -258,19 +289,18 @@ class Session:
         alone = Gathering()
         alone.add(op)
         op.is_applied = True
-        if self._client._run_direct(_Flush(self, alone)):
-            raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
+        if errors := self._client._run_direct(_Flush(self, alone)):
+            _Failures().raise_with(errors)
 
     def flush(self) -> None:
-        """Send the buffered operations, and wait for all operations in flight.
+        """Send the buffered operations, and wait for all operations in flight. See get_pending_errors() after an error.
 
         Raises:
-            KuduBadStatus: At least one operation failed; get_pending_errors() returns the errors.
+            RowErrors: Some rows were rejected. All others were written.
+            ClusterError: Some operations failed for another reason, such as a timeout.
         """
         self._own()
-        had_errors = self._client._run_direct(_Flush(self))
-        if self._take_had_errors() or had_errors:
-            raise statuses.cluster_error(statuses.IO_ERROR, _FLUSH_FAILED)
+        self._raise_unraised(self._client._run_direct(_Flush(self)))
 
     def discard(self) -> int:
         """Drop the buffered operations, and return their number. Operations in flight are not affected."""
@@ -299,11 +329,12 @@ class Session:
         """Flush for a client that is being closed. Raises KuduBadStatus for errors that no call has reported."""
         if self._pid != os.getpid():
             return
-        had_errors, also_manual = False, also_manual and not self._is_atomic  # An atomic batch may be unfinished (G8).
+        errors: list[KuduError] = []
+        also_manual = also_manual and not self._is_atomic       # An atomic batch may be unfinished (G8).
         if (self._gathering or self._sent) and (also_manual or self._mode == "background"):
-            had_errors = self._client._run_direct(_Flush(self))
-        if (self._take_had_errors() or had_errors) and (errors := self._errors[:1]):
-            raise statuses.cluster_error(statuses.IO_ERROR, f"{_FLUSH_FAILED}; the first: {errors[0]!r}")
+            errors = self._client._run_direct(_Flush(self))
+        if self._errors:        # Otherwise get_pending_errors() has reported them.
+            self._raise_unraised(errors)
 
     def drain_background(self) -> None:
         """Like drain(), but log errors instead of raising them. A manual session sends nothing by itself."""
@@ -324,7 +355,7 @@ class Session:
 
     @finalizer
     def __del__(self) -> None:
-        if hasattr(self, "_pid") and (self._gathering or self._had_errors) and not sys.is_finalizing():
+        if hasattr(self, "_pid") and (self._gathering or self._unraised.count) and not sys.is_finalizing():
             self.end()
 
     def has_pending_operations(self) -> bool:
@@ -359,12 +390,11 @@ class Session:
         with uninterrupted, self._lock:
             return dict(self._metrics)
 
-    def _take_had_errors(self) -> bool:
-        if not self._had_errors:
-            return False
-        with uninterrupted, self._lock:
-            had_errors, self._had_errors = self._had_errors, False
-        return had_errors
+    def _raise_unraised(self, errors: list[KuduError]) -> None:
+        if errors or self._unraised.count:
+            with uninterrupted, self._lock:
+                failures, self._unraised = self._unraised, _Failures()
+            failures.raise_with(errors)
 
     # -- in the background ---------------------------------------------------------------------------------------------
     def _set_timer(self) -> None:
@@ -403,27 +433,30 @@ class Session:
         self._sent.add(sending)
         sending.tables = self._gathering.take_atomic() if self._is_atomic else self._gathering.take()
 
-    def _end_of(self, sending: _Sending, written: Future[bool] | None = None) -> None:
+    def _end_of(self, sending: _Sending, written: Future[list[KuduError]] | None = None) -> None:
         """Finish a batch. Without a response, its operations become errors. `written` is a background result."""
         left = [batch for batches in sending.tables for batch in batches if not batch.has_outcome]
         with self._lock:
             if written is not None and not left and not written.cancelled():
-                self._had_errors |= written.result()
+                self._unraised.add(written.result())
             for batch in left:
-                self._note_errors(batch, [KuduError(op, statuses.CANCELLED, _CUT_SHORT) for op in batch.operations])
-                self._had_errors = True
+                errors = [KuduError(op, statuses.CANCELLED, _CUT_SHORT) for op in batch.operations]
+                self._note_errors(batch, errors)
+                self._unraised.add(errors)
             self._sent.discard(sending)
         sending.end()
 
-    async def _write_after(self, sending: _Sending) -> bool:
+    async def _write_after(self, sending: _Sending) -> list[KuduError]:
         if sending.after:
             await _wait(sending.after, asyncio.ALL_COMPLETED)
         deadline = Deadline(self._timeout_s)
-        return any(await asyncio.gather(*(self._write_table(batches, deadline) for batches in sending.tables)))
+        by_table = await asyncio.gather(*(self._write_table(batches, deadline) for batches in sending.tables))
+        return [*errors for errors in by_table]
 
-    async def _write_table(self, batches: list[Batch], deadline: Deadline, sent: SentWrite | None = None) -> bool:
-        """Return whether there were errors. `sent` is the first attempt of the only batch."""
-        had_errors, writer = False, self._client.cluster.writer
+    async def _write_table(self, batches: list[Batch], deadline: Deadline, sent: SentWrite | None = None
+                           ) -> list[KuduError]:
+        """Return the errors. `sent` is the first attempt of the only batch."""
+        failed, writer = [], self._client.cluster.writer
         for batch in batches:
             try:
                 if batch.refusal is not None:
@@ -438,8 +471,8 @@ class Session:
                 errors = _errors_of(batch, written)
                 self._count(written)
             self._note_errors(batch, errors)
-            had_errors |= bool(errors)
-        return had_errors
+            failed += errors
+        return failed
 
     def _count(self, written: Written) -> None:
         with self._lock:
@@ -464,7 +497,7 @@ class Session:
 class _Flush:
     """Writes the operations of `alone`, or else the buffered ones, on the loop (G7). Implements DirectCall.
 
-    Its result is whether there were errors.
+    Its result is their errors.
     """
 
     __slots__ = ("_alone", "_sending", "_sent", "_session", "_writer")
@@ -487,7 +520,7 @@ class _Flush:
             self._sent = self._writer.send(batches[0].table, batches[0].rows, session._timeout_s, batches[0].conditions)
         return None if self._sent is None else self._sent.attempt
 
-    def result_of(self, reply: Reply) -> bool | None:
+    def result_of(self, reply: Reply) -> list[KuduError] | None:
         assert self._sent is not None
         if (written := self._writer.outcome_of(self._sent, reply)) is None:
             return None
@@ -495,9 +528,9 @@ class _Flush:
         errors = _errors_of(batch, written)
         self._session._count(written)
         self._session._note_errors(batch, errors)
-        return bool(errors)
+        return errors
 
-    async def run(self) -> bool:
+    async def run(self) -> list[KuduError]:
         session, sent = self._session, self._sent
         if sent is None:
             return await session._write_after(self._sending)
@@ -534,12 +567,23 @@ async def _wait(futures: list[Future[None]], until: str) -> None:
 
 def _errors_of(batch: Batch, written: Written) -> list[KuduError]:
     errors = [KuduError(batch.operations[refused.position], refused.code, refused.message,
-                        None if refused.current is None else values_of(batch.table.client_schema, refused.current))
+                        None if refused.current is None else values_of(batch.table.client_schema, refused.current),
+                        _is_rejection=True)
               for refused in written.refused]
     for lost in written.lost:
         message = _message_of(lost.error)
         errors += [KuduError(batch.operations[position], lost.error.code, message) for position in lost.positions]
     return errors
+
+
+def _row_error(error: KuduError) -> RowError:
+    op, info = error._operation, error._operation.table.info
+    cells = op.row.cells()
+    has_key = info.given_key_count == info.schema.key_column_count      # A server assigns the rest of a non-unique one.
+    key = [cells[position] for position in range(info.given_key_count) if has_key]
+    found = error_of_row(info.schema, error.code, op.op.name.lower(), key, error.message)
+    return found if error.current is None else \
+        ConditionFailed(found.operation, found.key, found.reason, error.current, key_text=found.key_text)
 
 
 def flush_mode_of(given: str | int) -> FlushMode:

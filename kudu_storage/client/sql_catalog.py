@@ -1,6 +1,7 @@
 """A cluster's tables as the targets of SQL statements."""
 from __future__ import annotations
 
+import functools
 from typing import Any, Final
 
 from kudu_storage.client.dry_run import destination_of
@@ -17,7 +18,7 @@ class WritableClusterCatalog(ClusterCatalog):
 
     def open_for_writing(self, name: str) -> Target:
         client, table = self._client, self._client.table(name)
-        return Target(table._scan_source(), table.apply_arrow,
+        return Target(table._scan_source(), functools.partial(table.apply_arrow, on_error="collect"),
                       lambda op: client.run(destination_of(client.cluster, table.info, op, _LOCATIONS_TIMEOUT_S)))
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:

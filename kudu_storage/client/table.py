@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from kudu_storage.table.result import Row
 
 
-@with_defaults(TableBase, BlockingTable, timeout=30.0, on_error="collect")
+@with_defaults(TableBase, BlockingTable, timeout=30.0)
 class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
@@ -46,7 +46,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     A cell above the servers' `--max_cell_size_bytes` fails only its row; the client rejects cells above 32 MiB. With a
     non-unique key, inserts ignore a frame's `auto_incrementing_id`, and the other operations require it.
 
-    Each `timeout` is 30 seconds by default, and `on_error` is "collect". A failure of the cluster raises KuduBadStatus.
+    Each `timeout` is 30 seconds by default. A failure of the cluster raises ClusterError.
     """
 
     _row_class = UntruncatedRow

@@ -1,6 +1,6 @@
 """The methods that every blocking table derives from a few of its own. Pure.
 
-Their defaults are those of an embedded tablet. A cluster's table changes two of them with `with_defaults()`.
+Their defaults are those of an embedded tablet. A cluster's table changes the timeout with `with_defaults()`.
 """
 from __future__ import annotations
 
@@ -271,7 +271,6 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
             data: Any object with `__arrow_c_stream__`, such as a table or frame of pyarrow, polars, pandas or DuckDB.
             op: "insert", "upsert", "update" or "delete", optionally with the suffix "_ignore".
             on_error: "raise" raises RowErrors if rows were rejected, and "collect" returns their errors in the report.
-                A tablet raises by default, and a cluster's table collects.
             timeout: Seconds to wait for each batch. By default a tablet has no limit, and a cluster's table has 30.
             error_limit: The number of row errors to keep.
             **former_names: `kind` is another name of `op`.

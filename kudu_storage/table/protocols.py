@@ -304,8 +304,7 @@ class _AnyTable[Done, Sums, Scanner](Protocol):
 class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     """A `Tablet`, shared or not, or a table of the blocking client. `Tablet` documents the methods.
 
-    It has the methods that all of these have, for rows, frames, scans, sessions and change streams. The defaults of
-    `on_error` differ, so the protocol requires it.
+    It has the methods that all of these have, for rows, frames, scans, sessions and change streams.
     """
 
     def get(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> Row | None:
@@ -363,17 +362,20 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     def delete_many(self, records: Iterable[Any], *, timeout: Duration = ...) -> int:
         """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
 
-    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: Duration = ...,
+    def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = ..., timeout: Duration = ...,
                     error_limit: int = ...) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream."""
 
-    def insert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
+    def insert_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
+                     error_limit: int = ...) -> Any:
         """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
 
-    def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
+    def upsert_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
+                     error_limit: int = ...) -> Any:
         """Upsert rows."""
 
-    def delete_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ..., error_limit: int = ...) -> Any:
+    def delete_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
+                     error_limit: int = ...) -> Any:
         """Delete rows by key."""
 
     def delete_where(self, where: Predicates, *, timeout: Duration = ...) -> int:
@@ -480,19 +482,19 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
     async def delete_many(self, records: Iterable[Any], *, timeout: Duration = ...) -> int:
         """Delete rows, given their keys as for `get()`. Otherwise like `insert_many()`."""
 
-    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError, timeout: Duration = ...,
+    async def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = ..., timeout: Duration = ...,
                           error_limit: int = ...) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream."""
 
-    async def insert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
+    async def insert_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Insert the rows of a frame. Returns their number with "raise", and a report with "collect"."""
 
-    async def upsert_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
+    async def upsert_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Upsert rows."""
 
-    async def delete_arrow(self, data: Any, *, on_error: OnError, timeout: Duration = ...,
+    async def delete_arrow(self, data: Any, *, on_error: OnError = ..., timeout: Duration = ...,
                            error_limit: int = ...) -> Any:
         """Delete rows by key."""
 

@@ -199,7 +199,7 @@ class Side:
                 "metrics": session.get_write_op_metrics()}
 
     def write_frame(self, table: str, kind: str, rows: Sequence[Fields]) -> Fields:
-        report = self.tables[table].apply_arrow(pyarrow.Table.from_pylist(rows), kind)
+        report = self.tables[table].apply_arrow(pyarrow.Table.from_pylist(rows), kind, on_error="collect")
         return {"written": report.rows, "row errors": [Failure(type(one).__name__, str(one)) for one in report.errors]}
 
     # -- reads ---------------------------------------------------------------------------------------------------------

@@ -139,7 +139,7 @@ def test_a_frame_whose_value_does_not_fit_says_which_and_what_is_written(table: 
     with pytest.raises(InvalidArgument, match=r"column 'id'.* row 1.*1 rows are written"):
         table.insert_arrow(frame)
     assert table.scanner().read_all_tuples() == [(1, "a")]
-    report = table.insert_arrow(pyarrow.table({"id": [1, 2], "v": ["x", "y"]}))
+    report = table.insert_arrow(pyarrow.table({"id": [1, 2], "v": ["x", "y"]}), on_error="collect")
     assert (report.rows, report.refused) == (1, 1)
     assert "already present" in str(report.errors[0]) and report.errors[0].key == {"id": 1}
     with pytest.raises(InvalidArgument, match="no column named 'w'"):

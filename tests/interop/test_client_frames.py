@@ -45,7 +45,7 @@ def test_a_table_is_copied_by_one_client(client: kudu.Client, monkeypatch: pytes
     source, target = new_table(client, "source"), new_table(client, "target")
     small_batches(monkeypatch)
     source.insert_arrow(pyarrow.table({"id": range(5000), "v": range(5000)}))
-    assert target.upsert_arrow(source.scanner().set_batch_size_bytes(1000)).rows == 5000
+    assert target.upsert_arrow(source.scanner().set_batch_size_bytes(1000)) == 5000
     assert sorted(target.scanner().read_all_tuples()) == [(i, i) for i in range(5000)]
 
 

@@ -41,7 +41,7 @@ def client(engine, tmp_path_factory):
 
 def filled(client, partitioning, columns=COLUMNS, rows=ROWS):
     table = create_table(client, f"table {next(NUMBERS)}", columns, replicas=1, partitioning=partitioning)
-    table.insert_arrow(pyarrow.table(dict(zip(columns, zip(*rows, strict=True), strict=True))), on_error="raise")
+    table.insert_arrow(pyarrow.table(dict(zip(columns, zip(*rows, strict=True), strict=True))))
     return table
 
 
@@ -102,7 +102,7 @@ def test_a_page_may_end_among_the_rows_of_a_non_unique_key(client):
     builder.add_column("at", "int32", nullable=False).non_unique_primary_key()
     builder.add_column("n", "int64")
     table = create_table(client, "non-unique", builder.build(), replicas=1, partitioning=hashed())
-    table.insert_arrow(pyarrow.table({"at": [n // 5 for n in range(40)], "n": range(40)}), on_error="raise")
+    table.insert_arrow(pyarrow.table({"at": [n // 5 for n in range(40)], "n": range(40)}))
     page = table.scan(columns="n", limit=13).ordered()
     assert [*page, *table.scan(columns="n").resume(page.position)] == list(zip(range(40)))
 

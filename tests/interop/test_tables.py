@@ -179,25 +179,25 @@ async def test_an_atomic_batch_is_applied_together_or_not_at_all(table):
 
 @on_every_table
 async def test_on_error_selects_whether_rejected_rows_of_a_frame_are_raised(table):
-    assert await table.insert_arrow(frame(1, 2), on_error="raise") == 2
+    assert await table.insert_arrow(frame(1, 2)) == 2
     with pytest.raises(RowErrors) as caught:
-        await table.insert_arrow(frame(2, 3), on_error="raise")
+        await table.insert_arrow(frame(2, 3))
     assert [(type(error), error.key) for error in caught.value.errors] == [(RowExists, {"id": 2})]
     report = await table.insert_arrow(frame(2, 3, 4), on_error="collect", error_limit=1)
     assert (report.rows, report.refused, len(report.errors)) == (1, 2, 1)
-    assert await table.delete_arrow(frame(4).select(["id"]), on_error="raise") == 1
+    assert await table.delete_arrow(frame(4).select(["id"])) == 1
     for name in ("op", "kind"):
         assert (await table.apply_arrow(frame(9), **{name: "update"}, on_error="collect")).refused == 1
     with pytest.raises(InvalidArgument, match="on_error"):
         await table.upsert_arrow(frame(5), on_error="ignore")
     with pytest.raises(TypeError, match="kind"):
-        await table.apply_arrow(frame(5), "insert", kind="delete", on_error="raise")
+        await table.apply_arrow(frame(5), "insert", kind="delete")
     assert [key for key, *_ in await table.rows()] == [1, 2, 3]
 
 
 @on_every_table
 async def test_scans_and_changes_by_predicate_take_the_same_predicates(table):
-    await table.upsert_arrow(frame(*range(10)), on_error="raise")
+    await table.upsert_arrow(frame(*range(10)))
     assert await table.update_where(table["id"] >= 7, {"name": "high"}) == 3
     assert await table.delete_where((table["n"] >= 2) & (table["n"] < 8)) == 6
     scanner = table.target.scan(table["name"] == "high", ["n", "name"], limit=5).set_fault_tolerant()
@@ -289,7 +289,7 @@ async def test_increments_and_batches_treat_a_fraction_in_a_key_as_other_writes_
 async def test_pages_continue_at_their_snapshot_without_the_key_in_the_projection(table):
     empty = table.target.scan().ordered()
     assert await table.result(empty.to_dicts()) == []
-    await table.insert_arrow(frame(3, 1, 2), on_error="raise")
+    await table.insert_arrow(frame(3, 1, 2))
     assert await table.result(table.target.scan().resume(empty.position).count()) == 0
     page = table.target.scan(columns="n", limit=2).ordered()
     for expected in ([{"n": 1}, {"n": 2}], [{"n": 3}], [], []):

@@ -79,7 +79,7 @@ async def test_the_asyncio_client_supports_each_kind_of_write(cluster: LocalClus
             await table.insert((0, "again"))
         await aio.gather([table.insert_ignore((0, "again")), table.upsert_ignore((1, "new")),
                           table.update_ignore((99, "none")), table.delete_ignore((98,)), table.delete_ignore((2,))])
-        assert (await table.delete_arrow(pyarrow.table({"id": range(3, 10)}))).rows == 7
+        assert await table.delete_arrow(pyarrow.table({"id": range(3, 10)})) == 7
         assert sorted(await table.scanner().read_all_tuples()) == [(0, "0"), (1, "new")]
         assert await table.get(2, at=before) == ROWS[2]
 

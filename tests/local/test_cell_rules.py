@@ -65,7 +65,7 @@ def new_table(request, tmp_path):
 
 
 def with_old_row(table):
-    table.insert_arrow(as_scanned(table.schema, **{name: [cell] for name, cell in OLD_ROW.items()}), on_error="raise")
+    table.insert_arrow(as_scanned(table.schema, **{name: [cell] for name, cell in OLD_ROW.items()}))
     return table
 
 
@@ -107,10 +107,10 @@ def test_frames_store_uuids_as_rows_do_and_sql_stores_their_text(new_table, capl
               pandas.DataFrame(cells).set_index("k"), polars.DataFrame(cells),
               type("Derived", (polars.DataFrame,), {})(cells)]
     for frame in frames:
-        table.insert_arrow(frame, on_error="raise")
+        table.insert_arrow(frame)
         table.delete(str(ID), expect={"v": ID.bytes})
     assert frames[0].to_dict("list") == cells
-    table.insert_arrow(polars.DataFrame({"k": [str(ID), "null"], "v": [ID, None]}), on_error="raise")
+    table.insert_arrow(polars.DataFrame({"k": [str(ID), "null"], "v": [ID, None]}))
     assert dict(table.to_rows()) == {str(ID): ID.bytes, "null": None}
     report_uuid_as_text.cache_clear()
     text = str(ID).encode()
@@ -127,7 +127,7 @@ def test_frames_store_uuids_as_rows_do_and_sql_stores_their_text(new_table, capl
 @pytest.mark.slow
 def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
     table = new_table({"k": "timestamp key"})
-    table.insert_arrow(pytest.importorskip("pandas").DataFrame({"k": [NOON.date(), NOON]}), on_error="raise")
+    table.insert_arrow(pytest.importorskip("pandas").DataFrame({"k": [NOON.date(), NOON]}))
     assert table.contains(NOON) and table.contains(NOON.date())
 
 
@@ -136,7 +136,7 @@ def test_a_time_after_a_date_in_a_pandas_column_is_not_truncated(new_table):
 def test_the_first_object_of_a_pandas_column_does_not_decide_about_the_others(new_table):
     pandas, table = pytest.importorskip("pandas"), new_table({"k": "int8 key", "v": "string", "at": "timestamp"})
     for values in (["a", ID], [ID, "sixteen letters."], ["a", [1]]):
-        table.upsert_arrow(pandas.DataFrame({"k": [1, 2], "v": values}), on_error="raise")
+        table.upsert_arrow(pandas.DataFrame({"k": [1, 2], "v": values}))
         assert [table.get(key)["v"] for key in (1, 2)] == list(map(str, values))
     for other in (1773489600.5, pandas.Timestamp(1001)):
         with pytest.raises(InvalidArgument, match="row 1"):
@@ -303,12 +303,12 @@ def test_an_old_row_passes_through_frames_and_sql(new_table, tmp_path):
     pytest.importorskip("pandas"), pytest.importorskip("duckdb")
     table, copy = with_old_row(new_table(OLD_TYPES)), new_table({"day": "date key", "ends": "timestamp"})
     times = table.scan(columns=["day", "ends"]).to_arrow()
-    copy.insert_arrow(times, on_error="raise")
+    copy.insert_arrow(times)
     with pytest.warns(UserWarning, match="outside the years"):
-        copy.upsert_arrow(pyarrow.table(times), on_error="raise")
+        copy.upsert_arrow(pyarrow.table(times))
     pyarrow.parquet.write_table(pyarrow.table(times), path := tmp_path / "times.parquet")
     with pytest.warns(UserWarning, match="outside the years"), open_rows(path, copy.schema) as rows:
-        copy.upsert_arrow(rows, on_error="raise")
+        copy.upsert_arrow(rows)
     assert copy.to_dicts() == times.to_dicts() and len(copy.scanner().to_pandas()) == 1
     for check_first in (False, True):
         sql(table, "UPDATE {} SET note = note || name", strings_as_binary=True, check_first=check_first)
@@ -356,7 +356,7 @@ def test_a_frame_keeps_the_names_of_a_pivot_and_the_fractions_among_integers(new
     frame = pandas.DataFrame({"k": [1, 2], "year": 2026, "v": pandas.Series([numpy.float16(1.5), 3], dtype=object)})
     pivot = frame.pivot(index="k", columns="year")
     for same in (pivot, pivot.set_index(pivot.index, append=True)):
-        table.upsert_arrow(same, on_error="raise")
+        table.upsert_arrow(same)
         assert dict(table.to_rows()) == {1: 1.5, 2: 3}
 
 

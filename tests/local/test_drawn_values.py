@@ -95,7 +95,7 @@ class Trial:
             session.apply(self.table.new_upsert(row))
 
     async def write_frame(self, frame):
-        await done(self.table.upsert_arrow(frame, on_error="raise"))
+        await done(self.table.upsert_arrow(frame))
 
     async def by_arrow(self, row):
         await self.write_frame(pyarrow.table({name: arrow_of(value) for name, value in row.items()}))
@@ -168,7 +168,7 @@ class Trial:
         self.rows.pop(meaning, None)
 
     async def delete_frame(self, value, meaning):
-        await done(self.table.apply_arrow(pyarrow.table({"k": arrow_of(value)}), "delete_ignore", on_error="raise"))
+        await done(self.table.apply_arrow(pyarrow.table({"k": arrow_of(value)}), "delete_ignore"))
         self.rows.pop(meaning, None)
 
     async def increment(self, value, meaning):

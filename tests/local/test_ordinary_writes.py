@@ -65,18 +65,18 @@ def copy(cluster: LocalCluster, source: str, target: str, *options: str) -> None
 def test_servers_number_the_rows_of_a_frame(cluster: LocalCluster, client: kudu.Client) -> None:
     table = create(client, "frames", unique=False)
     frame = pa.table({"id": [1, 1, 2], "item": ["jam", "tea", "tea"]})
-    assert table.insert_arrow(frame).rows == 3
-    assert table.insert_arrow(table.to_arrow()).rows == 3       # with the ids of a scan
+    assert table.insert_arrow(frame) == 3
+    assert table.insert_arrow(table.to_arrow()) == 3       # with the ids of a scan
 
     async def insert() -> int:
         async with aio.connect(cluster.master_addresses) as connected:
-            return (await (await connected.table("frames")).insert_arrow(frame)).rows
+            return await (await connected.table("frames")).insert_arrow(frame)
 
     assert asyncio.run(insert()) == 3
     assert rows_of(table) == sorted(SALES * 3)
     with pytest.raises(InvalidArgument, match=r"no column 'auto_incrementing_id'.*insert the rows"):
         table.upsert_arrow(frame)
-    assert table.upsert_arrow(table.to_arrow()).rows == 9 == len(rows_of(table))
+    assert table.upsert_arrow(table.to_arrow()) == 9 == len(rows_of(table))
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ def test_a_table_with_a_non_unique_key_is_imported_and_copied(cluster: LocalClus
 def test_the_servers_decide_how_large_a_cell_may_be(cluster: LocalCluster, client: kudu.Client, tmp_path: Path) -> None:
     table, text = create(client, "large"), "x" * CELL_BYTES_MAX
     client.new_session("sync").apply(table.new_insert((1, text)))
-    report = table.insert_arrow(pa.table({"id": [2, 3], "item": [text, text + "x"]}))
+    report = table.insert_arrow(pa.table({"id": [2, 3], "item": [text, text + "x"]}), on_error="collect")
     assert (report.rows, report.refused) == (1, 1) and "too large" in str(report.errors[0])
     for number, item, code in ((4, text, 0), (5, text + "x", 1)):
         (tmp_path / "rows.csv").write_text(f"id,item\n{number},{item}\n")
@@ -130,7 +130,8 @@ def test_a_row_that_no_rpc_can_carry_is_reported_as_not_written(client: kudu.Cli
 
 
 def test_a_key_that_is_too_large_fails_only_its_row(client: kudu.Client) -> None:
-    report = create(client, "keys", key="string").insert_arrow(pa.table({"id": ["a", "k" * 20_000]}))
+    report = create(client, "keys", key="string").insert_arrow(pa.table({"id": ["a", "k" * 20_000]}),
+                                                               on_error="collect")
     assert (report.rows, report.refused) == (1, 1)
 
 

@@ -37,7 +37,7 @@ class Ballast:
                                    "blob": [rng.randbytes(_BLOB_BYTES) for _ in range(_SLICE_ROWS)]})
             self._unknown.add(number)
             with Call(run, "overwriting the ballast", is_strict=False).judged():
-                if errors := self._table.upsert_arrow(frame).errors:
+                if errors := self._table.upsert_arrow(frame, on_error="collect").errors:
                     raise Violation(f"an upsert is rejected\n{errors[0]}")
                 self._unknown.remove(number)
                 self._acknowledged[number % _SLICE_COUNT] = number

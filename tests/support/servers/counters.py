@@ -13,7 +13,7 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.errors import ClusterError, KuduTimedOut
+from kudu_storage.errors import KuduBadStatus, KuduTimedOut
 
 COLUMNS = {"id": "int64 key", "n": "int64", "note": "string"}
 _UNKNOWN = (3, 14)      # NOT_SUPPORTED, if Kudu has come to lead, and TIMED_OUT
@@ -26,7 +26,7 @@ def errors_of(table: kudu.Table, *operations: kudu.WriteOperation, atomic: bool 
         session.apply(operation)
     try:
         session.flush()
-    except ClusterError:
+    except KuduBadStatus:
         return session.get_pending_errors()[0]
     return []
 

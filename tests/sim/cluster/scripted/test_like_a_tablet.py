@@ -7,7 +7,7 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet
-from kudu_storage.errors import KuduStorageError, WrongType
+from kudu_storage.errors import ClusterError, KuduStorageError, RowErrors, RowExists, WrongType
 from kudu_storage.schema.alterer import ColumnChange
 from kudu_storage.schema.builder import without_column_ids
 from sim.cluster.local_cluster import SimulatedCluster
@@ -136,4 +136,42 @@ def test_only_the_loop_that_closes_a_scanner_ends_quietly(client):
 @pytest.mark.parametrize("cluster", [SimulatedCluster(1, flags={"rpc_max_message_size": 16 << 20})], ids=["16 MiB"])
 def test_narrow_rows_are_written_to_servers_with_the_lowest_message_size(cluster, client):
     table = create_table(client, "t", {"id": "int8 key"})
-    assert table.upsert_arrow(pyarrow.table({"id": pyarrow.repeat(pyarrow.scalar(1, "int8"), 500_000)})).rows == 500_000
+    assert table.upsert_arrow(pyarrow.table({"id": pyarrow.repeat(pyarrow.scalar(1, "int8"), 500_000)})) == 500_000
+
+
+def in_session(mode):
+    def insert(table, keys):
+        session = table.new_session(mode)
+        session.set_timeout_ms(1000)
+        write(session, *(table.new_insert((key,)) for key in keys))
+
+    return insert
+
+
+INSERTS = {
+    "a frame": lambda table, keys: table.insert_arrow(pyarrow.table({"id": keys}), timeout=1),
+    "a list": lambda table, keys: table.insert_many([(key,) for key in keys], timeout=1),
+    "a manual session": in_session("manual"),
+    "a background session": in_session("background"),
+}
+
+
+@pytest.mark.slow
+def test_only_rejected_rows_raise_row_errors(tmp_path):
+    with SimulatedCluster(2) as cluster, cluster.connect() as client, \
+            Tablet.create(tmp_path / "t", schema(), durability="os") as tablet:
+        remote = create_table(client, "t", schema(), buckets=2, replicas=1)
+        for table in tablet, remote:
+            table.insert_many(rows := [(str(key),) for key in range(8)])
+            for name, insert in INSERTS.items():
+                with pytest.raises(RowErrors) as raised:
+                    insert(table, ["0", name])
+                assert isinstance(raised.value, kudu.KuduBadStatus) and table.contains(name)
+                assert [(type(one), one.key) for one in raised.value.errors] == [(RowExists, {"id": "0"})]
+        # The other server still rejects its rows, which must not hide those that time out.
+        for event in lambda: cluster.kill(cluster.tservers[0]), lambda: client.delete_table("t"):
+            event()
+            for name, insert in INSERTS.items():
+                with pytest.raises(ClusterError) as failed:
+                    insert(remote, [key for key, in rows])
+                assert isinstance(failed.value, kudu.KuduBadStatus) and not isinstance(failed.value, RowErrors), name

@@ -14,7 +14,7 @@ def delete_all_rows(run: Run) -> None:
 
 def _delete_rows(table: kudu.Table) -> None:
     keys = table.scanner().set_read_mode("snapshot").set_projected_column_names(table.schema.primary_keys())
-    table.delete_arrow(keys.to_arrow())
+    table.delete_arrow(keys.to_arrow(), on_error="collect")
 
 
 def drop_all_tables(run: Run) -> None:

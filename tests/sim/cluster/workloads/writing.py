@@ -12,7 +12,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.writer import UNCOVERED
 from kudu_storage.client.open_table import OpenTable
-from kudu_storage.errors import ClusterError, RowError, RowErrors, RowExists, RowNotFound
+from kudu_storage.errors import RowError, RowErrors, RowExists, RowNotFound
 from kudu_storage.table.outcomes import WriteReport
 from sim.cluster.model.rows import Floors, Operation, Outcome
 from sim.cluster.model.tables import ID_COLUMN, Table, first_name
@@ -192,8 +192,6 @@ def _outcomes_of_all(call: Call, operations: Sequence[Operation], send: Callable
                      ) -> list[Outcome]:
     try:
         result = send()
-    except ClusterError:        # It derives from RowErrors, but names no rows.
-        raise
     except RowErrors as raised:
         written, refused, errors = len(operations) - raised.count, raised.count, raised.errors
     else:

@@ -130,7 +130,7 @@ class TabletService(Service):
         for row in rows:
             state = state.after("upsert", row)
         with self.changing(state):
-            self.store.upsert_arrow(pyarrow.Table.from_pylist(rows), on_error="raise")
+            self.store.upsert_arrow(pyarrow.Table.from_pylist(rows))
 
     def write_where(self):
         (where, passes), state, deletes = self._condition(), self.model.content, self.rng.random() < 0.5
