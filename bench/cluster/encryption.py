@@ -35,7 +35,8 @@ def flushed_rows(root: Path) -> int:
 
 
 def measure(rows: pyarrow.Table, is_ours: bool, encrypts: bool) -> Figures:
-    flags = [*FLUSH, "--block_cache_capacity_mb=1", f"--encrypt_data_at_rest={str(encrypts).lower()}"]
+    flags = [*FLUSH, "--log_force_fsync_all=false", "--block_cache_capacity_mb=1",
+             f"--encrypt_data_at_rest={str(encrypts).lower()}"]
     with tempfile.TemporaryDirectory() as directory, \
             oracle.MiniCluster(programs(), Path(directory), int(not is_ours), ours=int(is_ours),
                                tserver_flags=flags) as cluster, kudu.Client(cluster.master_address) as client:

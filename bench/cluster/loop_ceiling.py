@@ -65,7 +65,7 @@ def running_server(python: str, directory: Path) -> Iterator[Server]:
     process = subprocess.Popen(
         [python, "-m", "kudu_storage", "tserver", "run", "--fs_wal_dir=wal", "--tserver_master_addrs=",
          "--rpc_bind_addresses=127.0.0.1:0", "--webserver_enabled=false", f"--flush_threshold_secs={NEVER_S}",
-         "--minloglevel=2", f"--server_dump_info_path={info}"], cwd=directory)
+         "--log_force_fsync_all=false", "--minloglevel=2", f"--server_dump_info_path={info}"], cwd=directory)
     try:
         oracle.wait_for("the server's address", lambda: info.exists() or process.poll())
         found = json.loads(info.read_text())

@@ -22,7 +22,8 @@ from support.servers.tablet_calls import Caller, code
 from bench.shared.real_kudu import load, oracle, process_cpu_seconds, programs
 
 BATCH_ROWS = 10_000
-FLAGS = ("--flush_threshold_secs=100000", "--log_preallocate_segments=false")       # else Kudu takes 8 MiB a tablet
+FLAGS = ("--flush_threshold_secs=100000", "--log_force_fsync_all=false",
+         "--log_preallocate_segments=false")       # else Kudu takes 8 MiB a tablet
 
 
 def caller_of(server: oracle.Server) -> Caller:

@@ -116,13 +116,14 @@ def main() -> None:
         parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
     count = 3 if options.what == "create" else 0
-    patient = ["--tablet_creation_timeout_ms=3600000", "--tserver_unresponsive_timeout_ms=3600000"]
+    patient = ["--tablet_creation_timeout_ms=3600000", "--tserver_unresponsive_timeout_ms=3600000",
+               "--log_force_fsync_all=false"]
     rounds = {kind: [] for kind in ([options.only] if options.only else ["ours", "kudu"])}
     for kind in [*rounds] * options.rounds:
         ours = kind == "ours"
         with tempfile.TemporaryDirectory() as directory, oracle.MiniCluster(
                 programs(), Path(directory), 0 if ours else count, ours=count if ours else 0, our_master=ours,
-                master_flags=patient) as cluster:
+                master_flags=patient, tserver_flags=["--log_force_fsync_all=false"]) as cluster:
             figures = create(cluster, options.tables) if count else asyncio.run(scale(cluster.master, options))
         rounds[kind].append(figures)
     print_rounds(options.what, rounds)

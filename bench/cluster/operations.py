@@ -40,7 +40,8 @@ def wait_healthy(cluster: LocalCluster) -> None:
 @contextmanager
 def three_of_four(engine: str, tablet_count: int) -> Iterator[LocalCluster]:
     """A cluster whose last tablet server is empty."""
-    with LocalCluster(4, engine=engine, master_flags={"max_create_tablets_per_ts": 0}) as cluster:
+    with LocalCluster(4, engine=engine, master_flags={"max_create_tablets_per_ts": 0,
+                                                      "log_force_fsync_all": False}) as cluster:
         ours("tserver", "state", "enter_maintenance", cluster.master_addresses, cluster.tservers[-1].uuid)
         with cluster.connect(admin_timeout_ms=600_000) as client:
             create_table(client, "events", {"id": "int64 key"}, buckets=tablet_count, replicas=3)

@@ -44,7 +44,7 @@ FRAME_ROWS = 100_000
 OUTLIER_INTERVAL = 2_000_003
 REPEATS = 5         # of a query in a round, of which the median counts
 CALL_COUNT = 2000
-FLUSH_SOON = {"flush_threshold_secs": 1, "flush_threshold_mb": 32}
+FLUSH_SOON = {"log_force_fsync_all": False, "flush_threshold_secs": 1, "flush_threshold_mb": 32}
 DUCKDB = "DuckDB"
 
 

@@ -32,7 +32,7 @@ KEYS = {"lineitem": ["l_orderkey", "l_linenumber"], "orders": ["o_orderkey"], "p
 SMALL = ("supplier", "nation", "region")
 SHORT = {"one order": "SELECT * FROM lineitem WHERE l_orderkey = 20001",
          "count(*)": "SELECT count(*) FROM lineitem"}
-FLUSH_SOON = {"flush_threshold_secs": 1, "flush_threshold_mb": 64}
+FLUSH_SOON = {"log_force_fsync_all": False, "flush_threshold_secs": 1, "flush_threshold_mb": 64}
 Run = Callable[[str], list[Any]]
 
 

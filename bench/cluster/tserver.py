@@ -2,7 +2,8 @@
 
     python bench cluster.tserver [--only load scan ...] [--rounds 5] [--rows 1000000] [--threads 2]
 
-All tables have three replicas, and all servers their default flags.
+All tables have three replicas, and all servers their default flags, except that both sides have the same
+--log_force_fsync_all. It is false unless a part's name says otherwise.
 
     load         `kudu perf loadgen` into four tablets
     row          single synchronous rows into one tablet, from this package's client
@@ -11,7 +12,7 @@ All tables have three replicas, and all servers their default flags.
     gap          the longest wait of a Java writer whose leader is killed (SIGKILL)
     catch-up     from a restarted follower's first new operation until its log has those that it missed, which are
                  three times --rows; a client writes batches of 100 rows all the while
-    synced-load  load, with --log_force_fsync_all on both sides
+    synced-load  load, with --log_force_fsync_all=true
     synced-row   row, with the same
 
 A figure is the median of the rounds, with the least and the greatest; a ratio is taken within each round. "CPU" is that
@@ -310,10 +311,10 @@ def catching_up(side: Side) -> Iterator[Round]:
     yield measure
 
 
-SYNCED = ("--log_force_fsync_all",)
-PARTS = {"load": (loading, ()), "row": (single_rows, ()), "scan": (scanning, ()), "java-scan": (scanning_with_java, ()),
-         "gap": (killing, ()), "catch-up": (catching_up, ()), "synced-load": (loading, SYNCED),
-         "synced-row": (single_rows, SYNCED)}
+SYNCED, UNSYNCED = ("--log_force_fsync_all=true",), ("--log_force_fsync_all=false",)
+PARTS = {"load": (loading, UNSYNCED), "row": (single_rows, UNSYNCED), "scan": (scanning, UNSYNCED),
+         "java-scan": (scanning_with_java, UNSYNCED), "gap": (killing, UNSYNCED), "catch-up": (catching_up, UNSYNCED),
+         "synced-load": (loading, SYNCED), "synced-row": (single_rows, SYNCED)}
 
 
 def compare(name: str, options: argparse.Namespace) -> None:

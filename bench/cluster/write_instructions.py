@@ -41,7 +41,7 @@ def measure(python: str, directory: Path, writes: int, rows: int) -> Counter[str
         ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--callgrind-out-file=counts", python, "-B",
          "-m", "kudu_storage", "tserver", "run", "--fs_wal_dir=wal", "--tserver_master_addrs=",
          "--rpc_bind_addresses=127.0.0.1:0", "--webserver_enabled=false", "--enable_maintenance_manager=false",
-         f"--server_dump_info_path={info}"], cwd=directory)
+         "--log_force_fsync_all=false", f"--server_dump_info_path={info}"], cwd=directory)
     try:
         while not info.exists():
             if server.poll() is not None:

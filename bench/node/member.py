@@ -60,7 +60,7 @@ class Composed(Member):
 
     async def start(self, directory: str, me: str, peers: dict[str, str]) -> None:
         masters = ",".join(map(master_address, peers.values()))
-        flags: dict[str, Any] = {"log_force_fsync_all": True, "webserver_enabled": False}
+        flags: dict[str, Any] = {"webserver_enabled": False}
         self.master = Master(fs_wal_dir=f"{directory}/master", rpc_bind_addresses=master_address(peers[me]),
                              master_addresses=masters, **flags)
         self.tserver = TabletServer(fs_wal_dir=f"{directory}/tserver", rpc_bind_addresses=peers[me],

@@ -17,8 +17,9 @@ from kudu_storage.wal.scrub_options import ScrubOptions
 _ROWS = RowLimits()
 
 REPLICA_FLAGS: Final = (
-    Flag("log_force_fsync_all", False,
-         "Fsync the WAL before acknowledging a write. A master does so unless this flag is set to false."),
+    Flag("log_force_fsync_all", True,
+         "Fsync the WAL before acknowledging a write. If false, as is Kudu's default, a power loss can lose "
+         "acknowledged writes."),
     Flag("log_segment_size_mb", 8, "Size at which the WAL rolls over to a new segment, in MiB.", least=1, most=1024,
          accepts=NOT_NEGATIVE),
     Flag("log_compression_codec", "lz4", "Compression codec of the WAL: lz4, snappy, zlib or no_compression.",

@@ -42,7 +42,8 @@ class LocalCluster:
     Args:
         tservers: Number of tablet servers, at most 100. With fewer than three, tables have one replica by default.
         masters: Number of masters, at most 7.
-        folder: Directory that keeps the data, so that a later cluster can reuse it. Default: a temporary directory.
+        folder: Directory that keeps the data, so that a later cluster can reuse it. By default the data is
+            temporary, and the tablet servers do not sync their logs.
         temp_root: Where to create that temporary directory.
         engine: "ours", or "real" for Apache Kudu's binaries in KUDU_BIN_DIR or on the PATH.
         flags: Flags for all servers: a dict, or strings such as "--name=value". They cannot change addresses or
@@ -78,8 +79,9 @@ class LocalCluster:
         self._is_relayed, self._has_web, self._logs_to_stderr = partitions, web, log_to_stderr
         self._client_options = _checked(client_options or {})
         common, few = arguments_of(flags), ["--default_num_replicas=1"] if tservers < 3 else []
+        syncs = arguments_of({"log_force_fsync_all": folder is not None})      # Kudu's default differs from ours.
         self._flags = {"master": [*few, *common, *arguments_of(master_flags)],
-                       "tserver": [*common, *arguments_of(tserver_flags)]}
+                       "tserver": [*syncs, *common, *arguments_of(tserver_flags)]}
         self.servers: list[LocalServer] = []
         self._sides: dict[str, int] = {}
         self._supervisor: Supervisor | None = None

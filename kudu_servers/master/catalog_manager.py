@@ -386,8 +386,6 @@ async def _run_together(*tasks: asyncio.Task[None]) -> None:
 
 def _catalog_options(flags: Flags) -> TabletOptions:
     options = tablet_options(flags)
-    if "log_force_fsync_all" not in flags.given:    # Tablet servers act on a change, so it must outlast a power loss.
-        options = replace(options, log={**options.log, "durability": "fsync"})
     return replace(options, timing=replace(options.timing, rest_us=0, copies_to_lagging_peers=True))
 
 

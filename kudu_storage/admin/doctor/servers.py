@@ -61,8 +61,8 @@ def _disks(evidence: Evidence, server: SurveyedServer, health: pb.CheckHealthRes
         yield Finding(f"{name} has replicas that have lost acknowledged operations, and wait for a voter that may "
                       "have them.", [
             Step("Get all their voters to run. The one with the longest log then leads."),
-            Step("Without --log_force_fsync_all, a majority goes on by itself once the others have been silent for "
-                 f"{evidence.failed_after_s} s."),
+            Step("With --log_force_fsync_all=false, a majority goes on by itself once the others have been silent "
+                 f"for {evidence.failed_after_s} s."),
             Step("If the others are lost for good, run `kudu-storage remote_replica unsafe_change_config` on the "
                  "survivor with the longest log. Writes that it lacks are lost.")],
             [tablet for tablet in tablets if tablet.id in unfilled])

@@ -8,12 +8,11 @@ from sim.cluster.plan import Plan, Settings
 from sim.cluster.settings import FIXED_FLAGS
 
 _LONG_MS = 20_000
-_COMMON_FLAGS = {**FIXED_FLAGS, "log_force_fsync_all": True}
 # An idle cluster's cost is that of its timers, so the figure means nothing without their intervals.
 CONFIGURATIONS = {
-    "default": Settings(flags=_COMMON_FLAGS),
+    "default": Settings(flags=FIXED_FLAGS),
     "long": Settings(
-        flags={**_COMMON_FLAGS, "raft_heartbeat_interval_ms": _LONG_MS,
+        flags={**FIXED_FLAGS, "raft_heartbeat_interval_ms": _LONG_MS,
                "maintenance_manager_polling_interval_ms": _LONG_MS},
         master_flags={"catalog_manager_bg_task_wait_ms": _LONG_MS},
         tserver_flags={"heartbeat_interval_ms": _LONG_MS, "update_tablet_stats_interval_ms": _LONG_MS}),

@@ -168,7 +168,7 @@ async def test_each_stage_counts_its_batches_and_no_count_falls_when_a_replica_l
         return {stage: value_of(samples, "kudu_stage_seconds_bucket", stage=stage, le="+Inf", **labels)
                 for stage in ("queue", "append", "sync", "replicate", "apply")}
 
-    async with served(tmp_path, log_force_fsync_all=True) as (server, caller):
+    async with served(tmp_path) as (server, caller):
         for number in (1, 2):
             await caller.create(number)
             for key in range(5):

@@ -134,7 +134,7 @@ def corrupt_synced_log(run: Run, rng: random.Random) -> None:
         groups = [(tablet_id, [census.servers[uuid] for uuid in tablet.members])
                   for tablet_id, tablet in sorted(census.tablets.items())] if census else []
         groups = [(tablet_id, servers) for tablet_id, servers in groups if len(servers) >= 3 and {*servers} <= {*kind}]
-        if not groups or not run.plan.settings.flags.get("log_force_fsync_all"):
+        if not groups or not run.plan.settings.flags.get("log_force_fsync_all", True):
             return
         tablet_id, servers = rng.choice(groups)
         lagging, faulty, intact = rng.sample(servers, 3)
@@ -247,7 +247,7 @@ def empty_most_masters(run: Run, rng: random.Random) -> None:
 
 @fault(weight=2, loses_data=True, flags={"log_force_fsync_all": False})
 def lose_unsynced_log(run: Run, rng: random.Random) -> None:
-    """A power cut without --log_force_fsync_all. The server stays down until it is needed for no acknowledged write."""
+    """A power cut of a server that does not sync. It stays down until it is needed for no acknowledged write."""
     def lagging_tablets() -> list[str]:
         nonlocal census
         return _lagging_tablets(census := Census(cluster), uuid, run.is_calm)

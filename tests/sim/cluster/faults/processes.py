@@ -16,7 +16,7 @@ from sim.cluster.world import note
 
 def crash(run: Run, rng: random.Random, servers: list[Server], *, cuts_power: bool = False) -> None:
     """All at the same instant. The power stays on in a cluster that does not sync its logs."""
-    cuts_power = cuts_power and run.plan.settings.flags.get("log_force_fsync_all", False)
+    cuts_power = cuts_power and run.plan.settings.flags.get("log_force_fsync_all", True)
     if servers:
         note(f"{'cut the power of' if cuts_power else 'kill'} {names(servers)}")
     for server in servers:

@@ -1,6 +1,7 @@
 """No replica has a complete log: after a power loss without fsync, or after disk faults on all servers."""
 from __future__ import annotations
 
+import random
 import time
 
 import pytest
@@ -29,6 +30,21 @@ def repair_log(server, tablet, sources):
     log.rename(server.folder / "corrupt")
     out.rename(log)
     return done.returncode
+
+
+@pytest.mark.parametrize("cluster", [SimulatedCluster(3, folder="kept"), SimulatedCluster(1, folder="kept")],
+                         ids=["three replicas", "one"])
+def test_a_cluster_that_keeps_its_data_loses_no_acknowledged_row_with_the_power(cluster, client):
+    new_table(cluster, replicas=len(cluster.tservers))
+    write_singly(client, range(20, 70))
+    for server in cluster.servers:
+        server.host.power_off()
+    cluster.kill(*cluster.servers)
+    for server in cluster.servers:
+        server.host.disks[0].lose_power(random.Random(server.name))
+        server.host.power_on()
+    cluster.start()
+    assert keys_of(cluster) == list(range(70))
 
 
 @pytest.mark.parametrize("cluster", [SimulatedCluster(3), SimulatedCluster(1)], ids=["three replicas", "one"])
