@@ -197,6 +197,7 @@ class SqlConnection:
         refuse_write(Write("create", [view_name], "view"), self._scope())
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
+        self._database.definitions.csv_reads.pop(fold(view_name), None)
         if (type(python_object).__module__.partition(".")[0], type(python_object).__name__) not in _FRAMES:
             self._database.definitions.opaque_names.add(fold(view_name))
         return self

@@ -1,36 +1,218 @@
-"""Finds the guesses about a CSV file with which DuckDB can leave out rows or store other dates, without an error."""
+"""Keeps a statement from storing DuckDB's guesses about a CSV file.
+
+G1  A guess that leaves out a line or changes a value fails the statement, and the error names the option for it.
+G2  A column that is only stored is read as text, and converted by the table's column.
+G3  Any other column has DuckDB's type, and is refused if that type changes one of its values.
+"""
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
-from typing import Any
+import re
+import shutil
+import tempfile
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import Any, Final
 
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.process.extras import import_duckdb
-from kudu_storage.query.file_types import CsvRead
-from kudu_storage.query.sql_text import literal, script_of
+from kudu_storage.query.file_types import FileRead
+from kudu_storage.query.single_run import is_pipe
+from kudu_storage.query.sql_text import fold, literal, quote, script_of
+from kudu_storage.schema.schema import ColumnSchema
+
+_NUMBER: Final = re.compile(r"[-+]?\d[-\d.,/: ]*")
+_REJECTS: Final = frozenset({"ignore_errors", "store_rejects", "rejects_table"})
+_FORMAT_OPTIONS: Final = {"DATE": "dateformat", "TIMESTAMP": "timestampformat"}
+_NUMBER_OPTIONS: Final = {"BIGINT": {"thousands"}, "DOUBLE": {"thousands", "decimal_separator"}}
+# The aggregates below are about the text `{0}` of a column's cells.
+_DIGITS: Final = r"trim(regexp_replace({}, '[eE].*|\D', '', 'g'), '0')"
+_YEAR_LAST: Final = r"'^\s*(\d\d?)[-/ ](\d\d?)[-/ ]\d{{4}}'"
+_FIRST, _SECOND = (f"TRY_CAST(regexp_extract({{0}}, {_YEAR_LAST}, {group}) AS INT)" for group in (1, 2))
+_AMBIGUOUS_DATE: Final = (r"coalesce(min({0}) FILTER (regexp_matches({0}, '^\s*(\d\d?[-/. ]){{2}}\d\d?(\D|$)')), "
+                          f"CASE WHEN max(greatest({_FIRST}, {_SECOND})) <= 12 THEN min({{0}}) FILTER "
+                          f"({_FIRST} <> {_SECOND}) END)")
+_NANOSECONDS: Final = r"min({0}) FILTER (regexp_matches({0}, ':\d\d\.\d{{6}}0*[1-9]'))"
+_FRACTION: Final = "min({0}) FILTER (TRY_CAST({0} AS DOUBLE) % 1 <> 0)"
+_DOUBLE: Final = "TRY_CAST(replace({0}, ',', '.') AS DOUBLE)"
+_CELL_DIGITS: Final = _DIGITS.format("{0}")
+# A DECIMAL column gets a DOUBLE's shortest digits. For others, a cell may have as many as its DOUBLE was printed with.
+_SHORTEST, _PRINTED = (
+    f"min({{0}}) FILTER (CASE WHEN len({{0}}) > 15 THEN {_CELL_DIGITS} <> {_DIGITS.format(printed)} END)" for printed in
+    (f"{_DOUBLE}::VARCHAR", f"printf('%.' || greatest(len({_CELL_DIGITS}) - 1, 0) || 'e', {_DOUBLE})"))
 
 
-def guesses_about(read: CsvRead, values: Mapping[str, object], cursor: Any) -> Iterator[tuple[str, str]]:
-    """Yield each guess, and advice on the option that settles it. Only one regular file can be examined."""
-    query = f"SELECT SkipRows, Comment, DateFormat, TimestampFormat, Columns FROM sniff_csv({read.arguments})"
-    (statement,) = script_of(query)
-    used = {name: values[name] for name in statement.placeholders}
-    try:
-        [(path,)] = cursor.execute(f"SELECT {read.path}", {
-            name: used[name] for name in script_of(f"SELECT {read.path}").statements[0].placeholders}).fetchall()
-        if not isinstance(path, str) or not os.path.isfile(path):
+@dataclass(frozen=True, slots=True)
+class _File:
+    """What DuckDB finds in one file: `dialect` has the SQL of options, and `types` is by the names of the columns."""
+
+    path: str
+    read: FileRead
+    dialect: Mapping[str, str]
+    types: Mapping[str, str]
+    formats: Mapping[str, str | None]
+
+
+@dataclass(frozen=True, slots=True)
+class CsvReads:
+    """Examines the files of one statement. The methods raise InvalidArgument.
+
+    Attributes:
+        fetch: Returns the rows of a query, which may have the statement's placeholders.
+        words: The folded words of the statement.
+        computed: The result of computed_names().
+        stored: The columns that the statement writes. A new table has none yet.
+        copies: Closes the copies of pipes, which are on disk if `may_spill`, and otherwise in memory.
+    """
+
+    fetch: Callable[[str], list[Any]]
+    words: Collection[str]
+    computed: Collection[str] | None
+    stored: Collection[ColumnSchema] | None
+    copies: ExitStack
+    may_spill: bool
+
+    def settled(self, read: FileRead) -> FileRead:
+        """Return the call that a statement makes instead of this one."""
+        if "csv" not in read.reader or fold(read.options.get("auto_detect", "true")) != "true":
+            return read.of_all_rows()
+        if any(map(is_pipe, paths := self._paths(read))):
+            paths = [self._copy(path) if is_pipe(path) else path for path in paths]
+            read = read._replace(path=f"[{', '.join(map(literal, paths))}]")
+        if not (files := list(self._files(read.of_all_rows(), paths))):
+            return read.of_all_rows()
+        typed = {name for file in files for name in file.types if self._needs_type(file, name)}
+        for file in files:
+            self._check_values(file, typed)
+        options = dict(read.options)
+        if types := {name: kind if self._is_chosen(file, name) else "VARCHAR"
+                     for file in files[:None if "union_by_name" in options else 1] for name, kind in file.types.items()
+                     if "columns" not in options and (name not in typed or self._is_chosen(file, name))}:
+            options["types"] = _struct(types)
+        if typed or len(files) < len(paths) or any(file.dialect != files[0].dialect for file in files):
+            return read._replace(options=options).of_all_rows()
+        return read._replace(options={**files[0].dialect, **options})       # This saves a second pass over all rows.
+
+    def check(self, read: FileRead) -> None:
+        """Examine a call that cannot be changed, such as that in a view (G1, G3)."""
+        for file in self._files(read, [path for path in self._paths(read) if not is_pipe(path)]):
+            self._check_values(file, file.types)
+
+    def _rows(self, query: str) -> list[Any]:
+        """Return no rows if the file or an option is wrong, which the statement itself reports."""
+        duckdb = import_duckdb()
+        try:
+            return self.fetch(query)
+        except (duckdb.ProgrammingError, duckdb.DataError, duckdb.IOException):
+            return []
+
+    def _paths(self, read: FileRead) -> list[str]:
+        return [path for path, in self._rows(f"SELECT file FROM glob({read.path})")]
+
+    def _copy(self, pipe: str) -> str:
+        """Return the path of a file with the contents of a pipe, which could be read only once."""
+        copy = self.copies.enter_context(tempfile.TemporaryFile() if self.may_spill  # noqa: SIM115
+                                         else os.fdopen(os.memfd_create("pipe"), "wb"))
+        with open(pipe, "rb") as source:
+            shutil.copyfileobj(source, copy)
+        copy.flush()
+        return f"/proc/self/fd/{copy.fileno()}"
+
+    # -- lines (G1) ----------------------------------------------------------------------------------------------------
+    def _files(self, read: FileRead, paths: list[str]) -> Iterator[_File]:
+        options = {name: value for name, value in read.options.items() if name not in ("all_varchar", "columns")}
+        if columns := read.options.get("columns"):      # sniff_csv() refuses those that differ from the header
+            options |= {"names": f"struct_keys({columns})", "types": columns}
+        for path in paths:
+            for *marks, skipped_count, has_header, found, dates, times in self._rows(
+                    "SELECT Delimiter, Quote, Escape, Comment, SkipRows, HasHeader, Columns, DateFormat, "
+                    f"TimestampFormat FROM {FileRead('sniff_csv', literal(path), options).sql()}"):
+                marks = [mark.replace("(empty)", "") for mark in marks]
+                dialect = dict(zip(("delim", "quote", "escape", "comment"), map(literal, marks), strict=True))
+                file = _File(path, read, dialect | {"skip": str(skipped_count), "header": fold(str(has_header))},
+                             {one["name"]: one["type"] for one in found}, {"DATE": dates, "TIMESTAMP": times})
+                for option, guess, otherwise in self._guesses(file, marks[0], skipped_count):
+                    if option not in read.options:
+                        raise InvalidArgument(f"DuckDB guesses that {guess}", advice=(
+                            f"{option} = {file.dialect[option]} in read_csv() if that is right, and otherwise "
+                            f"{option} = {otherwise}"))
+                yield file
+
+    def _guesses(self, file: _File, delimiter: str, skipped_count: int) -> Iterator[tuple[str, str, str]]:
+        """Yield the option for each guess, its description, and the value that rejects it."""
+        path, dialect = file.path, file.dialect
+        decoding = {name: value for name, value in file.read.options.items() if name in ("encoding", "compression")}
+        by_line = FileRead("read_csv", literal(path), {**decoding, "columns": "{line: 'VARCHAR'}", "delim": "chr(1)",
+                                                       "quote": "''", "header": "false", "auto_detect": "false"})
+        lines = [line or "" for line, in self._rows(f"FROM {by_line.sql()} LIMIT {skipped_count + 1}")] or ["?"]
+        if skipped_count and "".join(lines[:skipped_count]).strip():
+            yield "skip", f"the rows of {path} begin only after line {skipped_count}", "0"
+        if dialect["comment"] != "''":
+            yield "comment", f"{dialect['comment']} begins a comment in {path}, up to the end of its line", "''"
+        if dialect["quote"] == literal("'"):
+            yield "quote", f"the apostrophes in {path} are quotes, and no part of its values", "'\"'"
+        cells = [fold(cell.strip(' "')) for cell in lines[-1].split(delimiter)]
+        # A header shows by a column's name, or by text above numbers or dates.
+        names = {name for cell in cells if not _NUMBER.fullmatch(cell) for name in (cell, cell.replace(" ", "_"))}
+        known = {*self.words, *(fold(column.name) for column in self.stored or ())} - {""}
+        if dialect["header"] == "true" and names.isdisjoint(known) and (
+                {*file.types.values()} == {"VARCHAR"} or any(map(_NUMBER.fullmatch, cells))):
+            yield "header", f"the line {lines[-1]!r:.80} of {path} is a header, and no row", "false"
+
+    # -- values (G2, G3) -----------------------------------------------------------------------------------------------
+    def _is_chosen(self, file: _File, name: str) -> bool:
+        """Whether the statement gives the type of a column."""
+        chosen = file.read.options.get("columns") or file.read.options.get("types")
+        return chosen is not None and (not chosen.startswith("{") or fold(name) in script_of(chosen).words)
+
+    def _needs_type(self, file: _File, name: str) -> bool:
+        options, kind = file.read.options.keys(), file.types[name]
+        if self._is_chosen(file, name) or kind == "VARCHAR" or "all_varchar" in options:
+            return self._is_chosen(file, name)
+        if self.stored is None or self.computed is None or fold(name) in self.computed or options & _REJECTS:
+            return True
+        if kind in _FORMAT_OPTIONS:     # A single cell does not show the order of day and month.
+            return any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in self.stored) and (
+                _FORMAT_OPTIONS[kind] in options or not (file.formats[kind] or "%Y").startswith("%Y"))
+        return bool(options & _NUMBER_OPTIONS.get(kind, set()))
+
+    def _check_values(self, file: _File, typed: Collection[str]) -> None:
+        checks = [(name, *check) for name in file.types if name in typed for check in self._value_checks(file, name)]
+        if not checks:
             return
-        [(skipped_count, comment, date_format, time_format, columns)] = cursor.execute(query, used).fetchall()
-    except import_duckdb().Error:       # The statement itself reports a fault of the file.
-        return
-    if skipped_count and "skip" not in read.options:
-        yield (f"DuckDB guesses that the rows of {path} begin only after line {skipped_count}",
-               f"skip = {skipped_count} in read_csv() if that is right, and otherwise skip = 0")
-    if len(comment) == 1 and comment != "\0" and "comment" not in read.options:
-        yield (f"DuckDB guesses that {literal(comment)} begins a comment in {path}, and leaves out the rest of each "
-               "such line", f"comment = {literal(comment)} in read_csv() if that is right, and otherwise comment = ''")
-    types = {column["type"] for column in columns}
-    for kind, option, found in (("DATE", "dateformat", date_format), ("TIMESTAMP", "timestampformat", time_format)):
-        if kind in types and found and not found.startswith("%Y") and option not in read.options:
-            yield (f"DuckDB guesses that the dates in {path} have the format {literal(found)}",
-                   f"{option} in read_csv() with the right one")
+        left_out = {"columns", "sample_size", "store_rejects", "rejects_table"}
+        as_text = FileRead("read_csv", literal(file.path), {
+            **file.dialect, **{name: value for name, value in file.read.options.items() if name not in left_out},
+            "types": str(["VARCHAR"] * len(file.types))})
+        aggregates = ", ".join(aggregate.format(quote(name)) for name, aggregate, _, _ in checks)
+        for cells in self._rows(f"SELECT {aggregates} FROM {as_text.sql()} AS file "
+                                f"({', '.join(map(quote, file.types))})"):
+            for cell, (name, _, guess, advice) in zip(cells, checks, strict=True):
+                if cell is not None:
+                    raise InvalidArgument(f"DuckDB guesses {guess} for the value {cell!r:.80} in column {name!r} of "
+                                          f"{file.path}", advice=advice)
+
+    def _value_checks(self, file: _File, name: str) -> Iterator[tuple[str, str, str]]:
+        """Yield aggregates that find a value which the column's type changes, each with the guess and the advice."""
+        kind, options, is_chosen = file.types[name], file.read.options, self._is_chosen(file, name)
+        if "all_varchar" in options and not is_chosen:
+            return
+        if (option := _FORMAT_OPTIONS.get(kind)) and option not in options:
+            yield _AMBIGUOUS_DATE, "the order of day, month and year", (
+                f"{option} = {literal(found)} in read_csv() if that is right, and otherwise the file's format"
+                if (found := file.formats[kind]) else "dateformat or timestampformat in read_csv()")
+        if is_chosen:
+            return
+        advice = f"types = {_struct({name: kind})} in read_csv() to accept that, or else a type that keeps them"
+        guess = f"the type {kind}, which loses digits,"
+        if kind.startswith("TIMESTAMP"):
+            yield _NANOSECONDS, guess, advice
+        elif kind == "BIGINT" and options.get("sample_size") != "-1":
+            yield _FRACTION, guess, advice
+        elif kind == "DOUBLE" and (self.stored is None or any(column.type.is_decimal for column in self.stored)):
+            yield _SHORTEST if self.stored else _PRINTED, guess, advice
+
+
+def _struct(types: Mapping[str, str]) -> str:
+    return "{" + ", ".join(f"{literal(name)}: {literal(kind)}" for name, kind in types.items()) + "}"

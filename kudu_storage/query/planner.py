@@ -14,9 +14,9 @@ import json
 import math
 import re
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Any, Final
 
 from kudu_storage.common.limits import KIB
@@ -24,11 +24,12 @@ from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.conditions import And, Condition, Test, is_real, push_down
 from kudu_storage.query.duckdb_protocol import may_have_collation
 from kudu_storage.query.estimates import filtered_tables
+from kudu_storage.query.file_types import FileRead, csv_reads_in
 from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import NeededRows, Source
-from kudu_storage.query.sql_text import Kind, SqlStatement, fold
+from kudu_storage.query.sql_text import Kind, SqlStatement, fold, script_of
 from kudu_storage.query.syntax import Node, Parameters, Query, placeholders_in
 from kudu_storage.table.predicates import Predicate
 
@@ -71,6 +72,7 @@ class Definitions:
     def __init__(self, root: Any) -> None:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
         self.may_have_settings = False    # Another dialect, order or collation rules out push-down (P2).
+        self.csv_reads: dict[str, list[FileRead]] = {}      # the files of views, macros and DuckDB's tables, by name
         self._fruitless: dict[int, float] = {}              # by the hash of a key query: when it may run again
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.tree_of = functools.partial(_tree_of, root)
@@ -92,6 +94,19 @@ class Definitions:
                                  if write.verb == "create" and write.what in ("view", "macro", "function"))
         if statement.tokens[0].word == "alter" and "rename" in statement.words:
             self.opaque_names.add(fold(statement.tokens[-1].text))
+        for write in statement.writes:
+            if write.verb in ("create", "drop"):
+                self.csv_reads.pop(name := fold(write.target[-1]), None)
+                if write.verb == "create" and (reads := [
+                        *(read for read in csv_reads_in(statement)
+                          if not script_of(read.sql()).statements[0].placeholders),
+                        *self.csv_reads_of(fold(token.text) for before, token in pairwise(statement.tokens)
+                                           if before.word in ("from", "join"))]):
+                    self.csv_reads[name] = reads
+
+    def csv_reads_of(self, names: Iterable[str]) -> list[FileRead]:
+        """Return the CSV files behind the views, macros and tables of DuckDB that have these folded names."""
+        return [read for name in names for read in self.csv_reads.get(name, ())]
 
 
 def _parsed(root: Any, text: str) -> Query | None:

@@ -5,19 +5,17 @@ O2  That query is bound once and run once, so its input may be a pipe. Its types
 """
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.errors import InvalidArgument
-from kudu_storage.query.csv_guesses import guesses_about
+from kudu_storage.query.csv_guesses import CsvReads
 from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
-from kudu_storage.query.file_types import CsvRead, may_read_text_file, with_types_of_all_rows
+from kudu_storage.query.file_types import computed_names, csv_reads_in, may_read_text_file, with_changed_reads
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.rounded_inputs import may_be_rounded, with_exact_inputs
 from kudu_storage.query.row_stream import (
@@ -30,11 +28,12 @@ from kudu_storage.query.row_stream import (
 )
 from kudu_storage.query.single_run import ROW
 from kudu_storage.query.source import Target, WritableCatalog
-from kudu_storage.query.sql_text import SqlStatement, fold
+from kudu_storage.query.sql_text import SqlStatement, fold, script_of
+from kudu_storage.query.syntax import Query
 from kudu_storage.query.write_checks import check_rows, spool
 from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import ColumnSchema, Schema
 
 if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
@@ -61,16 +60,15 @@ class RowWriter:
         query = row_query(parsed, self._schema(target))
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
-        has_numbers = any(column.type.name not in _WITHOUT_NUMBERS for column in converted)
         has_binary = any(column.type.name == "BINARY" for column in converted)
-        with self._running(query.text, values, has_numbers, WITH_UUID_FLAGS if has_binary else "*") as reader:
+        with self._running(query.text, values, converted, WITH_UUID_FLAGS if has_binary else "*") as reader:
             return self._write(parsed, target, query, TypedUuids(reader) if has_binary else reader, converter)
 
     def create_and_fill(self, table: str, text: str, values: Mapping[str, object],
                         create: Callable[[Any], bool]) -> int | None:
         """Write a query's rows after `create` has made a table of their Arrow schema. None means that it has not."""
         converter = self._converter(has_times=True)
-        with self._running(text, values, has_numbers=True) as reader:
+        with self._running(text, values, None) as reader:
             if not create(reader.schema):
                 return None
             try:
@@ -93,35 +91,49 @@ class RowWriter:
         return Converter(duckdbs.cursor, self._connection._time_zone() if has_times else "UTC")
 
     @contextmanager
-    def _running(self, text: str, values: Mapping[str, object], has_numbers: bool,
+    def _running(self, text: str, values: Mapping[str, object], stored: Collection[ColumnSchema] | None,
                  selected: str = "*") -> Iterator[Any]:
-        """Yield a `pyarrow.RecordBatchReader` of the query's result (O2)."""
+        """Yield a `pyarrow.RecordBatchReader` of the query's result (O2). `stored` is None for a new table."""
         connection = self._connection
-        with _before_writing():
-            if may_be_rounded(self._statement, values):
-                with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field (syntax.X1)
-                    text = with_exact_inputs(
-                        text, connection._database.definitions.tree_of(text) or {}, cache(self._find_schema), values,
-                        lambda tree: connection._unoptimized_plan(self._statement, tree, values))
-            if may_read_text_file(self._statement):
-                tables = {*map(fold, self._catalog.names()), *connection._shadowed}
-                text, reads = with_types_of_all_rows(text, connection._database.definitions.tree_of, tables)
-                if reads:
-                    self._report_guesses(reads, values)
-            reader = connection._run_once(self._statement, text, dict(values) or None,
-                                          lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
-                                          _IS_EXPORTED_EXACTLY if has_numbers else "true", selected)
-        with reader:
-            yield reader
+        has_numbers = stored is None or any(column.type.name not in _WITHOUT_NUMBERS for column in stored)
+        with ExitStack() as stack:
+            with _before_writing():
+                if may_be_rounded(self._statement, values):
+                    with suppress(RecursionError, LookupError):     # a tree is too deep, or lacks a field (syntax.X1)
+                        text = with_exact_inputs(
+                            text, connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
+                            values, lambda tree: connection._unoptimized_plan(self._statement, tree, values))
+                text, values = self._without_guesses(text, values, stored, stack)
+                reader = connection._run_once(self._statement, text, dict(values) or None,
+                                              lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
+                                              _IS_EXPORTED_EXACTLY if has_numbers else "true", selected)
+            with reader:
+                yield reader
 
-    def _report_guesses(self, reads: list[CsvRead], values: Mapping[str, object]) -> None:
-        """A guess is often right, so only a statement that is checked fails for it, even under `-W error`."""
-        mode = self._connection._writing
-        with self._connection._connection.cursor() as cursor:
-            for guess, advice in [found for read in reads for found in guesses_about(read, values, cursor)]:
-                if mode.dry_run or mode.check_first:
-                    raise InvalidArgument(guess, advice=advice)
-                logging.getLogger(__name__).warning("%s; try: %s", guess, advice)
+    def _without_guesses(self, text: str, values: Mapping[str, object], stored: Collection[ColumnSchema] | None,
+                         copies: ExitStack) -> tuple[str, Mapping[str, object]]:
+        """Return the query and its values, with files that are read as csv_guesses.py says."""
+        connection, statement, database = self._connection, self._statement, self._connection._database
+        if not may_read_text_file(statement) and not database.definitions.csv_reads_of(statement.words):
+            return text, values
+
+        def values_of(query: str) -> dict[str, object]:
+            return {name: values[name] for name in script_of(query).statements[0].placeholders}
+
+        def fetch(query: str) -> Any:
+            return connection._call(lambda: connection._connection.sql(query, params=values_of(query)).fetchall())
+
+        root, tables = database.definitions.tree_of(text), {*map(fold, connection._scope().tables)}
+        reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies, database.may_spill)
+        if root is None:        # A PIVOT has no tree.
+            fixed = [*database.definitions.csv_reads_of(statement.words - tables), *csv_reads_in(statement)]
+        else:
+            query = Query(root)
+            fixed = database.definitions.csv_reads_of({*query.references, *query.functions} - {*query.ctes, *tables})
+            text = with_changed_reads(text, root, {*tables, *connection._shadowed, *query.ctes}, reads.settled)
+        for read in fixed:
+            reads.check(read)
+        return text, values_of(text)
 
     def _write(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
                converter: Converter) -> int:

@@ -43,10 +43,10 @@ def bound_when_run(connection: Any, text: str, values: object, condition: str, s
 def names_pipe(statement: SqlStatement, values: object) -> bool:
     """Whether a string or a parameter in the place of a file's name is the path of a pipe, a socket or a terminal."""
     if not any(name.startswith("read_") for name in statement.calls):
-        return any(_is_pipe(name.text) for before, name in pairwise(statement.tokens)
+        return any(is_pipe(name.text) for before, name in pairwise(statement.tokens)
                    if name.kind == "string" and before.word in ("from", "join"))
     given = values.values() if isinstance(values, Mapping) else values if isinstance(values, Iterable) else ()
-    return any(map(_is_pipe, [*(token.text for token in statement.tokens if token.kind == "string"), *given]))
+    return any(map(is_pipe, [*(token.text for token in statement.tokens if token.kind == "string"), *given]))
 
 
 def refuse_stored_pipe(statement: SqlStatement) -> None:
@@ -57,7 +57,7 @@ def refuse_stored_pipe(statement: SqlStatement) -> None:
                           advice="CREATE TEMP TABLE ... AS, or the pipe in the statement that needs its rows")
 
 
-def _is_pipe(path: object) -> bool:
+def is_pipe(path: object) -> bool:
     try:
         mode = os.stat(path).st_mode if isinstance(path, str) else stat.S_IFREG
     except (OSError, ValueError):

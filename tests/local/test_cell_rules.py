@@ -27,8 +27,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet, schema_of
 from kudu_storage.changes import Upserted
 from kudu_storage.client import aio
-from kudu_storage.errors import InvalidArgument, RowNotFound
-from kudu_storage.query.dml.uuids import report_uuid_as_text
+from kudu_storage.errors import InvalidArgument, RowNotFound, WrongType
 from kudu_storage.row_files import ReadOptions, open_rows
 
 pytestmark = [pytest.mark.simulated_servers, pytest.mark.filterwarnings("error:column '")]
@@ -100,7 +99,7 @@ def test_equal_json_values_are_equal_cells(new_table):
 
 @pytest.mark.slow
 @pytest.mark.frames
-def test_frames_store_uuids_as_rows_do_and_sql_stores_their_text(new_table, caplog):
+def test_frames_store_uuids_as_rows_do_and_sql_asks_which_form_is_meant(new_table):
     pandas, polars, _ = map(pytest.importorskip, ("pandas", "polars", "duckdb"))
     table, cells = new_table({"k": "string key", "v": "binary"}), {"k": [ID], "v": [ID]}
     frames = [pandas.DataFrame(cells), pandas.DataFrame(cells).astype("category"),
@@ -112,13 +111,14 @@ def test_frames_store_uuids_as_rows_do_and_sql_stores_their_text(new_table, capl
     assert frames[0].to_dict("list") == cells
     table.insert_arrow(polars.DataFrame({"k": [str(ID), "null"], "v": [ID, None]}))
     assert dict(table.to_rows()) == {str(ID): ID.bytes, "null": None}
-    report_uuid_as_text.cache_clear()
     text = str(ID).encode()
     for as_binary in (False, True):
-        sql(table, "UPSERT INTO {} VALUES ($1, $1), ('text', $2), ('null', NULL::UUID)", params=[ID, str(ID)],
+        for statement in ("UPSERT INTO {} VALUES ($1, $1)", "UPDATE {} SET v = $1"):
+            with pytest.raises(WrongType, match=r"16 bytes.*36 characters.* 0 rows.*::BLOB.*::VARCHAR"):
+                sql(table, statement, params=[ID], strings_as_binary=as_binary)
+        sql(table, "UPSERT INTO {} VALUES ($1, $1::VARCHAR), ('text', $2), ('null', NULL::UUID)", params=[ID, str(ID)],
             strings_as_binary=as_binary)
         assert dict(table.scanner().read_all_tuples()) == {str(ID): text, "text": text, "null": None}
-    assert caplog.text.count("36 characters") == 1
     sql(table, "UPDATE {} SET v = ?::BLOB", params=[ID])
     assert table.scan(table["v"] == ID).count() == 3
 

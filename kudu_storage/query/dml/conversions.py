@@ -16,7 +16,7 @@ from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_c
 from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
 from kudu_storage.errors import WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
-from kudu_storage.query.dml.uuids import report_uuid_as_text, uuid_texts
+from kudu_storage.query.dml.uuids import uuid_texts
 from kudu_storage.query.sql_text import literal
 from kudu_storage.query.sql_text.columns import sql_type
 from kudu_storage.schema.arrow_types import PER_SECOND, UTC_NAMES
@@ -73,7 +73,9 @@ class Converter:
         if (texts := uuid_texts(values)) is not None:
             values = texts
             if column.type.name == "BINARY" and column.name not in self.text_names and texts.null_count < len(texts):
-                report_uuid_as_text(column.name)
+                raise WrongType(f"a UUID in the binary column {column.name!r} may mean its 16 bytes, which rows "
+                                "and frames store, or its 36 characters, which SQL stored before 0.8.0",
+                                advice="::BLOB for the bytes, or ::VARCHAR for the characters")
         target = self.type_of(column)
         match self._family(values.type), self._family(target):
             case "null", _:

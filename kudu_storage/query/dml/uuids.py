@@ -5,9 +5,7 @@ each of its columns, and the text of a UUID is wrapped in a struct, which the Co
 """
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
-from functools import cache
 from typing import Any, Final
 
 from kudu_storage.process.extras import import_pyarrow
@@ -30,14 +28,6 @@ class TypedUuids:
             yield arrow.RecordBatch.from_arrays(
                 [arrow.StructArray.from_arrays([values], [_FIELD]) if is_uuid[0].as_py() else values
                  for values, is_uuid in zip(arrays, arrays[len(names):], strict=False)], names)
-
-
-@cache
-def report_uuid_as_text(column_name: str) -> None:
-    """Say once in a process that SQL differs from the other writes. It must, to find the keys that it has stored."""
-    logging.getLogger(__name__).warning(
-        "SQL stores a UUID in the binary column %r as its 36 characters, but rows and frames store its 16 bytes; "
-        "try: ::BLOB for the bytes, or ::VARCHAR for the characters", column_name)
 
 
 def uuid_texts(values: Any) -> Any:

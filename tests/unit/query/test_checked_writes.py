@@ -84,21 +84,6 @@ def test_an_upsert_of_an_immutable_column_is_checked_for_existing_rows(tablet, c
     assert rows_of(tablet) == before
 
 
-@pytest.mark.parametrize(("lines", "guess", "option"), [
-    ("name,day\nb,2026-01-01\nc,2026-01-01,x\nd,2026-01-01,y\ne,2026-01-01,z\n", "only after line 2", "skip = 2"),
-    ("name,day\nb,2026-01-01\n#c,2026-01-01\nd,2026-01-01\n# end\n", "begins a comment", "comment = '#'"),
-    ("name,day\nb,03/04/25\n", "have the format", "dateformat = '%d/%m/%y'")])
-@pytest.mark.filterwarnings("error")
-def test_a_guess_about_a_csv_file_is_logged_or_fails_a_check(tablet, tmp_path, caplog, lines, guess, option):
-    (path := tmp_path / "new.csv").write_text(lines)
-    write = "upsert into t (name, day) select #1, #2 from "
-    with pytest.raises(InvalidArgument, match=f"(?s){guess}.*no row is written"):
-        tablet.sql(f"{write} '{path}'", writable=True, check_first=True)
-    tablet.sql(f"{write} read_csv(?)", params=[str(path)], writable=True)
-    assert guess in caplog.text
-    tablet.sql(f"{write} read_csv($file, {option})", params={"file": str(path)}, writable=True, check_first=True)
-
-
 @pytest.mark.parametrize("options", [{}, *CHECKS])
 @pytest.mark.parametrize(("character", "count_max"), [("'x'", 16378), ("chr(0)", 8189)])
 def test_long_keys_are_predicted_exactly(tablet, options, character, count_max):
