@@ -294,21 +294,25 @@ def lose(log: Log, disk: RecordingDisk, append: Callable[[], Append]) -> Append:
     return token
 
 
-def log_that_lost_an_entry(path: Path, disk: RecordingDisk, counts: Counts) -> tuple[Log, Append]:
-    log = Log.open(path, create=True, disk=disk)
+def log_that_lost_an_entry(path: Path, disk: RecordingDisk, counts: Counts, **options: str) -> tuple[Log, Append]:
+    log = Log.open(path, create=True, disk=disk, **options)
     log.append(b"kept").wait()
     counts.faults += 1
     return log, lose(log, disk, lambda: log.append(b"lost"))
 
 
-@pytest.mark.parametrize("call", [Log.flush, Log.close, lambda log: log.truncate_after(1)])
-def test_an_entry_that_failed_in_the_background_is_reported_once(call: Callable[[Log], None], tmp_path: Path,
-                                                                 counts: Counts) -> None:
-    log, _ = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
-    log.append(b"later").wait()
-    with pytest.raises(NoSpace, match="everything up to index 1;"):
-        call(log)
-    log.close()
+@pytest.mark.parametrize("options", [{}, {"when_full": "wait"}, {"compression": "zlib"}], ids=str)
+@pytest.mark.parametrize("call", [
+    Log.flush, lambda log: log.truncate_after(1), lambda log: log.append(b"refused"),
+    lambda log: log.append(b"refused", timeout=5), lambda log: log.append_many([b"refused"] * 2),
+    lambda log: asyncio.run(log.aappend(b"refused")), lambda log: log.append_commit(no_op_commit(log.last))])
+def test_an_entry_that_failed_in_the_background_fails_the_next_call_once(call: Callable[[Log], None], options: dict,
+                                                                         tmp_path: Path, counts: Counts) -> None:
+    log, _ = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts, **options)
+    with log:
+        with pytest.raises(NoSpace, match="everything up to index 1"):
+            call(log)
+        log.append(b"later").wait()
     with Log.open(tmp_path) as again:
         assert [bytes(e.payload) for e in again.read()] == [b"kept", b"later"]
 
@@ -323,54 +327,28 @@ def test_flush_does_not_repeat_an_error_that_a_token_reported(tmp_path: Path, co
         assert log.last.index == 2
 
 
-def test_the_error_of_a_later_token_hides_no_earlier_loss(tmp_path: Path, counts: Counts) -> None:
-    disk = RecordingDisk()
-    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
-    with log:
-        log.append(b"later").wait()
-        disk.fail("write", 1, errno.ENOSPC)
-        with pytest.raises(NoSpace, match="everything up to index 2;"):
-            log.append(b"lost too").wait()
-        with pytest.raises(NoSpace, match="everything up to index 1;"):
-            log.flush()
-
-
 @pytest.mark.parametrize("written_between", [False, True])
 def test_the_error_of_an_earlier_token_hides_no_later_loss(written_between: bool, tmp_path: Path,
                                                            counts: Counts) -> None:
     disk = RecordingDisk()
     log, token = log_that_lost_an_entry(tmp_path, disk, counts)
     with log:
+        with pytest.raises(NoSpace):
+            token.wait()
         if written_between:
             log.append(b"later").wait()
-        else:
-            with pytest.raises(NoSpace):
-                token.wait()
         lose(log, disk, lambda: log.append(b"lost too"))
         with pytest.raises(NoSpace):
             token.wait()
         with pytest.raises(NoSpace, match=f"everything up to index {1 + written_between};"):
-            log.flush()
+            log.append(b"refused")
 
 
-def test_one_token_reports_all_failures_of_one_full_disk_period(tmp_path: Path, counts: Counts) -> None:
-    disk = RecordingDisk()
-    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
-    with log:
-        tokens = [lose(log, disk, lambda: log.append(b"lost too")) for _ in range(20)]
-        with pytest.raises(NoSpace):
-            tokens[9].wait()
-        log.flush()
-
-
-def test_closing_on_a_full_disk_names_the_first_gap(tmp_path: Path, counts: Counts) -> None:
-    disk = RecordingDisk()
-    log, _ = log_that_lost_an_entry(tmp_path, disk, counts)
-    log.append(b"later").wait()
-    disk.fail("write", 1, errno.ENOSPC)
-    log.append(b"lost too")
+def test_closing_reports_an_entry_that_failed_in_the_background(tmp_path: Path, counts: Counts) -> None:
+    log, _ = log_that_lost_an_entry(tmp_path, RecordingDisk(), counts)
     with pytest.raises(NoSpace, match="everything up to index 1;"):
         log.close()
+    log.close()
 
 
 def test_a_commit_that_failed_in_the_background_is_reported(tmp_path: Path) -> None:
@@ -393,13 +371,12 @@ def test_a_cancelled_wait_does_not_count_as_reporting_the_error(tmp_path: Path) 
         finally:
             disk.release()
         await until(lambda: log.writer.state["no_space_count"])
-        await log.append(b"later")
+        with pytest.raises(NoSpace):
+            log.append(b"refused")
 
     disk = RecordingDisk()
     with Log.open(tmp_path, create=True, disk=disk) as log:
         asyncio.run(main())
-        with pytest.raises(NoSpace):
-            log.flush()
 
 
 def test_an_earlier_loss_replaces_no_exception_and_is_logged(tmp_path: Path, counts: Counts,

@@ -20,7 +20,6 @@ cdef struct Epoch:
     int64_t last_serial     # when ended: batches above it are gone
     int64_t last_index      # when ended: the last operation that is in the log
     int32_t error           # errno
-    bint is_reported        # one of its tokens has raised the error to a caller; under the log's mutex
 
 # The ids of a batch of a shared log, which are known only when it is written. The group-commit leader sets them, and its token
 # reads them once it is settled.

@@ -9,7 +9,8 @@ K1  written_serial and durable_serial never go back, and durable_serial <= writt
     last operation written and durable go with them; they go back only when Raft replaces operations.
 K2  A batch is acknowledged only in order, and (DURABILITY_FSYNC) only after a sync that came after its write (W1).
 K3  After a failed sync, or a failed write other than for want of space, nothing is acknowledged any more (W2).
-K4  Out of space: the file is cut to the last whole entry, all that is queued fails in order, appending may go on (W6).
+K4  Out of space: the file is cut to the last whole entry, and all that is queued fails in order. Appending goes on
+    once a call has raised that failure, so no acknowledged entry follows a gap that the program does not know of (W6).
 K5  A segment's name is durable before an entry in it is acknowledged (W4; not for DURABILITY_OS).
 K6  What readers see is one history at any time: operations that a group replaces are void from the moment it is written.
 K7  Making a segment ahead of need never fails the log, and holds no thread that another log needs. There is none when the log
@@ -55,6 +56,7 @@ cdef void core_release(LogCore* core) noexcept nogil:
         batch_release(batch)
     cache_clear(&core.cache)
     epoch_release(core.epoch)
+    epoch_release(core.unreported)
     if core.fd >= 0:
         core.ops.close(core.disk, core.fd)
     if core.ahead.fd >= 0:
@@ -203,8 +205,8 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     core.epoch.last_serial = core.written_serial
     core.epoch.last_index = core.written_index
     core.epoch.ended = 1
-    epoch_release(core.epoch)
-    core.epoch = fresh
+    epoch_release(core.unreported)
+    core.unreported, core.epoch = core.epoch, fresh
     while core.queue_first != NULL:
         batch = core.queue_first
         core.queue_first = batch.next
@@ -220,38 +222,18 @@ cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
     cache_drop_unwritten(&core.cache, core.written_serial)
     core.refusals += 1
     core.refusal_errno = error
-    if core.unreported_count == 0 or (core.unreported_count < UNREPORTED_MAX
-                                      and core.unreported[core.unreported_count - 1] != core.written_index):
-        core.unreported[core.unreported_count] = core.written_index
-        core.unreported_count += 1
     if is_no_space(-error):
         core.no_space_count += 1
 
 
-cdef void core_note_reported(LogCore* core, Epoch* epoch) noexcept nogil:
-    """A caller has heard that the log holds everything up to this ended epoch's last index. That tells of all that
-    was lost behind that very index so far, and of no other loss; a second look at the epoch's tokens tells of
-    nothing.
-    """
-    cdef int i, kept = 0
+cdef Epoch* core_take_unreported(LogCore* core, const Epoch* wanted) noexcept nogil:
+    """Take the epoch whose loss no call has raised, with its reference. NULL if there is none, or it is not the wanted one."""
+    cdef Epoch* taken = NULL
     pthread_mutex_lock(&core.mutex)
-    if not epoch.is_reported:
-        epoch.is_reported = True
-        for i in range(core.unreported_count):
-            if core.unreported[i] != epoch.last_index:
-                core.unreported[kept] = core.unreported[i]
-                kept += 1
-        core.unreported_count = kept
+    if wanted == NULL or wanted == core.unreported:
+        taken, core.unreported = core.unreported, NULL
     pthread_mutex_unlock(&core.mutex)
-
-
-cdef int64_t core_take_unreported(LogCore* core) noexcept nogil:
-    """The index behind which the oldest loss is that no caller has heard of, or -1. Afterwards all count as reported."""
-    pthread_mutex_lock(&core.mutex)
-    cdef int64_t index = core.unreported[0] if core.unreported_count else -1
-    core.unreported_count = 0
-    pthread_mutex_unlock(&core.mutex)
-    return index
+    return taken
 
 
 cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil:

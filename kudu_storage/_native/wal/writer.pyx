@@ -116,7 +116,7 @@ cdef class Append:
     cdef bint _outcome(self, int state) except -1:
         """_settle(), where its error goes to the token's holder."""
         if state == TOKEN_NO_SPACE:
-            core_note_reported(self.writer.core, self.epoch)
+            epoch_release(core_take_unreported(self.writer.core, self.epoch))
         return self._settle(state)
 
     cdef bint _settle(self, int state) except -1:
@@ -312,7 +312,7 @@ cdef class LogWriter:
         With durability "os", when much is queued and no thread writes it, it gives that to the kernel before it returns.
 
         Raises:
-            LogBackpressure, LogPoisoned, LogClosed, InvalidArgument (too large, or no entry).
+            LogBackpressure, LogPoisoned, LogClosed, InvalidArgument (too large, or no entry). As raise_if_lost().
         """
         cdef Py_ssize_t i, count = PyList_GET_SIZE(payloads)
         cdef list held = payloads
@@ -505,7 +505,8 @@ cdef class LogWriter:
     cdef Append _queue(self, Batch* batch, int64_t next_index, int64_t first_term, bint lazy=False, Append after=None,
                        bint replace=False):
         """Takes over the batch's reference. None: the log's next index is not `next_index` any more (another thread
-        appended while this one compressed, or the disk was full and indexes were taken back), or its term is higher."""
+        appended while this one compressed, or the disk was full and indexes were taken back), or its term is higher.
+        Raises an earlier loss that no call has raised yet, and queues nothing then (core.K4)."""
         cdef Append token = Append.__new__(Append)
         cdef AppendStatus status
         cdef size_t queued = 0
@@ -528,8 +529,9 @@ cdef class LogWriter:
             kudu_add(&token.ids.references, 1)
         pthread_mutex_lock(&self.core.mutex)
         lost = after is not None and after.epoch != NULL and after.epoch.ended and after.serial > after.epoch.last_serial
-        if lost or batch.ids == NULL and (self.core.next_index != next_index or (
-                batch.kind == ENTRY_REPLICATE and batch.term < self.core.term and not replace)):
+        if lost or (self.core.unreported != NULL and not self.follows_tokens) or batch.ids == NULL and (
+                self.core.next_index != next_index
+                or (batch.kind == ENTRY_REPLICATE and batch.term < self.core.term and not replace)):
             moved = True
             status = APPEND_FULL
         else:
@@ -549,6 +551,7 @@ cdef class LogWriter:
         if lost:
             after._outcome(TOKEN_NO_SPACE)      # raises
         if moved:
+            self.raise_if_lost()
             return None
         if status == APPEND_FULL:
             raise self._full(queued)
@@ -840,11 +843,12 @@ cdef class LogWriter:
 
         In a shared log, they can also have failed with LogPoisoned.
         """
-        cdef int64_t index = -1 if self.follows_tokens or self.is_foreign() else core_take_unreported(self.core)
-        if index >= 0:
-            raise self._loss(self.core.refusal_errno, f"the entries that were appended after index {index}",
-                             f"the log holds everything up to index {index}; later entries came after the lost ones",
-                             "append them again")
+        cdef Epoch* lost = NULL if self.follows_tokens or self.is_foreign() else core_take_unreported(self.core, NULL)
+        if lost != NULL:
+            error, index = lost.error, lost.last_index
+            epoch_release(lost)
+            raise self._loss(error, f"the entries that were appended after index {index}",
+                             f"the log holds everything up to index {index}", "append them again")
 
     cdef object _loss(self, int error, str what, str intact, str advice):
         """Return the error of batches that have failed with this errno. `advice` applies after a shortage."""
@@ -1110,6 +1114,7 @@ cdef class LogAppender:
         """Queue one opaque entry. Returns at once a token: `.wait(timeout=)`, or await it.
 
         Raises:
+            NoSpace, OutOfMemory: Earlier entries have failed, and no call has raised that yet. This one is not queued.
             LogBackpressure, LogPoisoned, LogClosed, InvalidArgument.
         """
         cdef LogWriter writer = _writer_of(self)

@@ -239,7 +239,7 @@ def _close_writer(writer: LogWriter) -> None:
     try:
         writer.close()
     except (NoSpace, OutOfMemory):
-        writer.raise_if_lost()  # entries may have been lost before these, and that error names the first gap
+        writer.raise_if_lost()  # It takes the loss, which would otherwise be reported twice.
         raise
     writer.raise_if_lost()
 
