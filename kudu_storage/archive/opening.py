@@ -40,6 +40,7 @@ from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
     KuduStorageError,
+    LossNotAccepted,
     NotFound,
     WaitTimeout,
 )
@@ -221,7 +222,13 @@ def _restore(repository: Repository, root: Path, key: bytes | None) -> None:
     if service is not None:
         for name in set(contents(root)) - {"lost+found"}:       # `rm DIR/*` leaves the hidden files of a log.
             (root / name).unlink()
-        report = restore(repository.address, service.name, root, surviving=False, key=key)
+        try:
+            report = restore(repository.address, service.name, root, surviving=False, key=key)
+        except LossNotAccepted as error:
+            restoring = command("archive", "restore", repository.public, service.name, root, "--repository-only",
+                                "--take-over", "--accept-loss")
+            error.advice = f"{restoring}, which restores the rest"
+            raise
         for warning in report.warnings:
             _log.warning("%s: %s", root, warning)
         _log.info("%s: restored branch %s of %r from %s", root, report.branch, report.name, repository.root)

@@ -59,7 +59,7 @@ class RestoreOptions:
     progress: Callable[[RebuildProgress], None] = lambda _: None
     passed_over: Record | None = None
     replaces: bool = False
-    accept_loss: bool = True
+    accept_loss: bool = False
     surviving_loss: str | None = None
     losses: tuple[str, ...] = ()
 

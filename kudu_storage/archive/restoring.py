@@ -86,7 +86,7 @@ class RestoreReport:
 def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | None = None,
             tables: Iterable[str] | None = None, branch: str | None = None, surviving: AnyPath | bool = True,
             take_over: bool = False, allow_short_log: bool = False, key: Key = None, old_keys: Sequence[bytes] = (),
-            progress: Callable[[RebuildProgress], None] | None = None, accept_loss: bool = True) -> RestoreReport:
+            progress: Callable[[RebuildProgress], None] | None = None, accept_loss: bool = False) -> RestoreReport:
     """Restore a log or the tables of a directory as of any time, and verify them.
 
     The disk of `out` needs space for the backup and the later segments as well. A table that was created after the
@@ -110,7 +110,8 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
         allow_short_log: Accept a log that ends before `at` although nothing shows that it was quiet, an archive
             whose end is missing, and less than a corrupt backup had.
         key, old_keys, progress: As for `rebuild()`. The step "fetching" first counts the files of the backup.
-        accept_loss: With False, raise instead of returning `losses`, as the command does, unless `allow_short_log`.
+        accept_loss: Restore although acknowledged writes may be missing, and list that in `losses`. `allow_short_log`
+            implies it.
 
     Raises:
         NotFound: The location, the name or a table is missing.

@@ -64,11 +64,11 @@ def test_the_command_refuses_a_possible_loss_and_names_the_one_that_accepts_it(e
         assert len(table.to_dicts()) == 2
 
 
-def test_the_function_reports_a_possible_loss_and_refuses_it_on_request(earlier):
+def test_the_function_refuses_a_possible_loss_and_reports_one_that_is_accepted(earlier):
     lose_one_log()
     with pytest.raises(LossNotAccepted) as refused:
-        archive.restore("safe", "shop", "out", accept_loss=False)
-    report = archive.restore("safe", "shop", "out")
+        archive.restore("safe", "shop", "out")
+    report = archive.restore("safe", "shop", "out", accept_loss=True)
     assert report.losses == refused.value.losses == report.warnings != ()
 
 
@@ -80,7 +80,7 @@ def test_other_options_accept_the_loss_too(earlier, option):
 
 def test_a_time_that_the_archive_reaches_has_no_loss(earlier):
     lose_all_logs()
-    assert archive.restore("safe", "shop", "out", at=earlier, accept_loss=False).losses == ()
+    assert archive.restore("safe", "shop", "out", at=earlier).losses == ()
 
 
 def test_a_lost_disk_and_a_backup_without_an_archive_are_not_refused(earlier):

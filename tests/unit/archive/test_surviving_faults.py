@@ -43,32 +43,32 @@ def test_an_unreadable_position_blocks_no_restore():
         assert log.consumers()["mail"].position == 1
 
 
-def test_a_table_that_has_lost_all_its_segments_gives_a_warning():
+def test_a_table_that_has_lost_all_its_segments_is_a_loss():
     for name in "kept", "lost":
         with Tablet.open("shop", create=schema_of({"id": "int64 key"}), table_name=name, archive="safe") as table:
             tablet_id = table.tablet_id
     archive.backup("shop", "safe")
     for segment in Path("shop/wals", tablet_id).glob("wal-*"):
         segment.unlink()
-    (warning,) = archive.restore("safe", "shop", "out").warnings
+    (warning,) = archive.restore("safe", "shop", "out", accept_loss=True).losses
     assert f"has lost the log of tablet {tablet_id}" in warning
 
 
-def test_a_log_that_has_lost_all_its_segments_gives_a_warning():
+def test_a_log_that_has_lost_all_its_segments_is_a_loss():
     with Log.open("shop", create=True, archive="safe") as log:
         log.append(b"paid").wait()
     archive.backup("shop", "safe")
     for segment in Path("shop").glob("wal-*"):
         segment.unlink()
-    (warning,) = archive.restore("safe", "shop", "out").warnings
+    (warning,) = archive.restore("safe", "shop", "out", accept_loss=True).losses
     assert "has lost its log" in warning
 
 
-def test_a_directory_that_has_lost_the_logs_of_all_tables_gives_a_warning():
+def test_a_directory_that_has_lost_the_logs_of_all_tables_is_a_loss():
     with Tablet.open("shop", create=schema_of({"id": "int64 key"}), archive="safe") as table:
         archive.backup("shop", "safe")
     shutil.rmtree(f"shop/wals/{table.tablet_id}")
-    (warning,) = archive.restore("safe", "shop", "out").warnings
+    (warning,) = archive.restore("safe", "shop", "out", accept_loss=True).losses
     assert "has lost its log" in warning
 
 
@@ -131,12 +131,12 @@ def test_a_new_disk_at_the_path_of_the_original_gives_no_warning(is_table):
     assert not archive.restore("safe", "shop", "out").warnings
 
 
-def test_a_table_that_is_in_no_backup_and_has_lost_its_log_gives_a_warning():
+def test_a_table_that_is_in_no_backup_and_has_lost_its_log_is_a_loss():
     write_around_a_backup(is_table=True)
     with Tablet.open("shop", create=schema_of({"id": "int64 key"}), table_name="new") as table:
         tablet_id = table.tablet_id
     shutil.rmtree(f"shop/wals/{tablet_id}")
-    (warning,) = archive.restore("safe", "shop", "out").warnings
+    (warning,) = archive.restore("safe", "shop", "out", accept_loss=True).losses
     assert f"tablet {tablet_id} is left out" in warning
 
 
