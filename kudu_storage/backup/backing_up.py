@@ -26,8 +26,8 @@ from kudu_storage.backup.encryption import Keys
 from kudu_storage.backup.manifest import FileSum, Manifest, Summer
 from kudu_storage.backup.metadata import Metadata, encode_metadata
 from kudu_storage.backup.parts import ROW_GROUP_BYTES, PartWriter
-from kudu_storage.backup.past import TRY_FULL, Past, check_points, continuation
-from kudu_storage.backup.plaintext import has_encryption_flag, warn_of_plaintext
+from kudu_storage.backup.past import TRY_FULL, Past, check_points, continuation, require_plaintext
+from kudu_storage.backup.plaintext import has_encryption_flag, plaintext_refusal
 from kudu_storage.backup.rows import Progress, RowCount
 from kudu_storage.backup.snapshots import Snapshot, take_snapshots
 from kudu_storage.backup.staging import Staging, staging_in
@@ -70,7 +70,7 @@ class Backup:
 
 
 def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool = False, timeout: float = 60.0,
-                 progress: Progress | None = None, key: bytes | None = None) -> Backup:
+                 progress: Progress | None = None, key: bytes | None = None, allow_plaintext: bool = False) -> Backup:
     """Back up a table while it is in use. If the directory has a backup of it, only the changes since then are written.
 
     Args:
@@ -82,12 +82,13 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
         progress: A function that is called now and then with the number of rows written so far. It must not use
             the client.
         key: Encrypt the backup under this key of 32 bytes. Kudu's job cannot read it then.
+        allow_plaintext: Without a key, back up a table that is encrypted at rest, or whose last backup is encrypted.
 
     Raises:
         CheckpointExpired: The previous backup is older than the table's history. Pass `full=True`.
         HistoryDiverged: The table has lost writes that the previous backup has. Pass `full=True`.
         InvalidArgument: `directory` is an unsupported address, or there is a key and the previous backup is not
-            encrypted. Pass `full=True`.
+            encrypted; pass `full=True`. Or the backup needs a key or `allow_plaintext`.
         MissingKey: The previous backup is encrypted, and `key` is not its key.
         CorruptionError: An earlier backup that this one would depend on is missing or corrupt.
         DirectoryLocked: Another backup of the table is being written to the directory.
@@ -96,21 +97,24 @@ def backup_table(table: Table, directory: str | os.PathLike[str], *, full: bool 
             was altered more than once.
         MissingExtra: pyarrow is not installed.
     """
-    return backup_tables([table], directory, full=full, timeout=timeout, progress=progress, key=key)[0]
+    return backup_tables([table], directory, full=full, timeout=timeout, progress=progress, key=key,
+                         allow_plaintext=allow_plaintext)[0]
 
 
 def backup_tables(tables: Iterable[Table], directory: str | os.PathLike[str], *, full: bool = False,
-                  timeout: float = 60.0, progress: Progress | None = None, key: bytes | None = None) -> list[Backup]:
+                  timeout: float = 60.0, progress: Progress | None = None, key: bytes | None = None,
+                  allow_plaintext: bool = False) -> list[Backup]:
     """Back up several tables of one client as of the same time, and return their backups in that order.
 
     Each table continues its own chain. If one cannot be read, none gets a backup. The other arguments and the errors
     are those of backup_table().
     """
-    return write_backups(tables, directory, Keys(provider_of(key)), full=full, timeout=timeout, progress=progress)
+    return write_backups(tables, directory, Keys(provider_of(key)), full=full, timeout=timeout, progress=progress,
+                         allow_plaintext=allow_plaintext)
 
 
 def write_backups(tables: Iterable[Table], directory: str | os.PathLike[str], keys: Keys, *, full: bool,
-                  timeout: float, progress: Progress | None) -> list[Backup]:
+                  timeout: float, progress: Progress | None, allow_plaintext: bool) -> list[Backup]:
     """Like backup_tables(), with keys from any provider."""
     import_pyarrow()
     tables = list(tables)
@@ -120,24 +124,28 @@ def write_backups(tables: Iterable[Table], directory: str | os.PathLike[str], ke
     if any(table.client is not client for table in tables):
         raise InvalidArgument("the tables of one backup must have been opened by the same client")
     root, count = root_of(directory), RowCount(progress)
+    refuses_encrypted = not (keys.are_given or allow_plaintext)
     with ExitStack() as stack:
         stagings = [stack.enter_context(staging_in(root, table.id)) for table in tables]
         threads = stack.enter_context(_writing_threads(root))
-        pasts = [_past_of(root, table, keys, full=full) for table in tables]
+        pasts = [_past_of(root, table, keys, full=full, refuses_encrypted=refuses_encrypted) for table in tables]
         snapshots = client.run(take_snapshots(client.cluster, [table.info for table in tables], timeout_s))
         writers = []
         for staging, past, snapshot in zip(stagings, pasts, snapshots, strict=True):
             chain = client.run(past.chain_before(snapshot))
-            writers.append(_Writer(snapshot, chain, past.highest_column_id, staging, threads, count, keys))
+            writers.append(_Writer(snapshot, chain, past.highest_column_id, staging, threads, count, keys,
+                                   refuses_encrypted=refuses_encrypted))
         for writer in writers:
             client.run(writer.write())
         return [writer.publish() for writer in writers]     # None appears before all are written (B1).
 
 
-def _past_of(root: Location, table: Table, keys: Keys, *, full: bool) -> Past:
+def _past_of(root: Location, table: Table, keys: Keys, *, full: bool, refuses_encrypted: bool) -> Past:
     earlier = backups_in(root, table.id).get(table.id, {}) if is_dir(root) else {}
-    # The checkpoints of copies are a few rows, whose history is too short for a chain.
-    return Past.read(earlier, keys, full=full or table.name == STATE_TABLE)
+    full = full or table.name == STATE_TABLE        # The checkpoints of copies have too short a history for a chain.
+    if full and earlier and refuses_encrypted:
+        require_plaintext(earlier)
+    return Past.read(earlier, keys, full=full)
 
 
 @contextmanager
@@ -156,12 +164,12 @@ class _Writer:
     """Writes the backup of one table, with a part for each tablet that has rows or changes."""
 
     def __init__(self, snapshot: Snapshot, chain: Sequence[StoredBackup], highest_column_id: int, staging: Staging,
-                 threads: Executor, count: RowCount, keys: Keys) -> None:
+                 threads: Executor, count: RowCount, keys: Keys, *, refuses_encrypted: bool) -> None:
         self.snapshot, self.chain, self.threads, self.count = snapshot, chain, threads, count
         self.previous = chain[-1].metadata if chain else None
         self._highest_column_id = max(highest_column_id, newest_column_id(snapshot.table.schema))
         self._keys, self._key = keys, keys.new_key()
-        self._is_exposing = False       # whether the rows are encrypted in the cluster, but not here
+        self._refuses_encrypted = refuses_encrypted
         self._staging = staging
         self._directory = staging.begin(snapshot.table.name, snapshot.to_ms)
         self._applied: dict[str, AppliedPoint] = {}
@@ -202,8 +210,6 @@ class _Writer:
             snapshot.table, {layout.METADATA: Summer(metadata).sum(), **parts}, self._highest_column_id,
             {one: point for one, point in self._applied.items() if one in snapshot.definition.tablets}).encode()
         path = self._staging.publish(parts, metadata, manifest if self._key is None else self._key.seal(manifest))
-        if self._is_exposing:
-            warn_of_plaintext(snapshot.table.name, path)
         return Backup(path, layout.time_of(snapshot.to_ms), layout.time_of(from_ms) if from_ms else None,
                       sum(self._rows[one.id] for one in snapshot.tablets))
 
@@ -231,9 +237,9 @@ class _Writer:
             _log.warning("tablet %s of table %r was replaced by an empty one, so this backup lacks its rows; restore "
                          "with `table restore --at %s` to get them", tablet_id, self.snapshot.table.name,
                          layout.time_text(self.chain[-1].metadata.to_ms))
-        if self._key is None:
-            self._is_exposing = (await has_encryption_flag(self.snapshot) if checked.is_encrypted is None
-                                 else checked.is_encrypted)
+        if self._refuses_encrypted and (await has_encryption_flag(self.snapshot) if checked.is_encrypted is None
+                                        else checked.is_encrypted):
+            raise plaintext_refusal(f"table {self.snapshot.table.name!r} is encrypted at rest")
         return checked.applied
 
     def _expired(self, error: ClusterError) -> CheckpointExpired:

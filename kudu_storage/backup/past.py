@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Backups, StoredBackup, newest_chain, open_backup
-from kudu_storage.backup.encryption import KEY_SOURCES, Keys
+from kudu_storage.backup.encryption import NO_KEYS, Keys
+from kudu_storage.backup.plaintext import plaintext_refusal
 from kudu_storage.backup.snapshots import Snapshot
 from kudu_storage.changes.rounds import WHY_DIVERGED, newest_column_id
 from kudu_storage.client.cluster import statuses
@@ -22,7 +23,6 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CorruptionError, HistoryDiverged, InvalidArgument, MissingKey
-from kudu_storage.fs.object_stores.paths import Location
 
 TRY_FULL: Final = "--full in `table backup`, which begins a new chain of backups"
 _log = logging.getLogger(__name__)
@@ -39,8 +39,6 @@ class Past:
     @classmethod
     def read(cls, earlier: Backups, keys: Keys, *, full: bool = False) -> Past:
         """Raises CorruptionError, DiskError, MissingKey or InvalidArgument."""
-        if full and earlier and not keys.are_given:
-            _warn_if_encrypted(earlier[max(earlier)], keys)
         return cls(earlier, [] if full or not earlier else _chain(earlier, keys), _highest_column_id(earlier, keys))
 
     async def chain_before(self, snapshot: Snapshot) -> Sequence[StoredBackup]:
@@ -74,13 +72,13 @@ def _chain(earlier: Backups, keys: Keys) -> list[StoredBackup]:
     return chain
 
 
-def _warn_if_encrypted(newest: Location, keys: Keys) -> None:
+def require_plaintext(earlier: Backups) -> None:
+    """Raise InvalidArgument if the newest backup is encrypted, or a job that has lost its key would go on."""
     with suppress(CorruptionError):
         try:
-            open_backup(newest, keys)
+            open_backup(earlier[max(earlier)], NO_KEYS)
         except MissingKey:
-            _log.warning("the new backup will not be encrypted, unlike the previous one in %s; try: a key in %s",
-                         newest, KEY_SOURCES)
+            raise plaintext_refusal(f"the previous one in {earlier[max(earlier)]} is") from None
 
 
 def _highest_column_id(earlier: Backups, keys: Keys) -> int:

@@ -1,20 +1,14 @@
-"""Warns when a backup takes rows out of a cluster's encryption at rest."""
+"""Keeps a backup from taking rows out of their encryption unasked."""
 from __future__ import annotations
 
-import logging
-import stat
-from pathlib import Path
 from typing import Final
 
 from kudu_storage.admin.single_server import SingleServer
-from kudu_storage.backup import layout
 from kudu_storage.backup.encryption import KEY_SOURCES
 from kudu_storage.backup.snapshots import Snapshot
-from kudu_storage.errors import ClusterError
-from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.errors import ClusterError, InvalidArgument
 
 _FLAG_TIMEOUT_S: Final = 2.0
-_log = logging.getLogger(__name__)
 
 
 async def has_encryption_flag(snapshot: Snapshot) -> bool:
@@ -30,11 +24,6 @@ async def has_encryption_flag(snapshot: Snapshot) -> bool:
     return False
 
 
-def warn_of_plaintext(table_name: str, backup: Location) -> None:
-    """Warn of an unencrypted backup of an encrypted table, and of its permissions."""
-    _log.warning("table %r is encrypted at rest, but its backup is not encrypted; try: --full with a key in %s",
-                 table_name, KEY_SOURCES)
-    if isinstance(backup, Path) and (backup / layout.METADATA).stat().st_mode & stat.S_IROTH \
-            and all(directory.stat().st_mode & stat.S_IXOTH for directory in (backup, *backup.parents[:2])):
-        _log.warning("the permissions of the backup of table %r let all users read it; try: chmod o-rwx %s",
-                     table_name, backup.parents[1])
+def plaintext_refusal(why: str) -> InvalidArgument:
+    return InvalidArgument(f"the backup would not be encrypted, but {why}", advice=(
+        f"a key in {KEY_SOURCES}, with --full to begin a chain; or --allow_plaintext, or allow_plaintext=True"))

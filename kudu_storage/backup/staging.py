@@ -39,7 +39,7 @@ class LocalStaging:
     def begin(self, table_name: str, to_ms: int) -> Location:
         """Return an empty directory for the parts of a new backup."""
         self._published = self._root / layout.table_directory(self._table_id, table_name) / str(to_ms)
-        self._path.mkdir(parents=True)
+        self._path.mkdir(0o770, parents=True)
         return self._path
 
     def publish(self, parts: Mapping[str, FileSum], metadata: bytes, manifest: bytes) -> Location:

@@ -165,10 +165,11 @@ def test_a_backup_older_than_the_history_is_not_continued(cluster, client, tmp_p
 
 
 @pytest.mark.interop
-def test_a_plaintext_backup_of_kudus_encrypted_servers_is_warned_of(tmp_path, caplog):
+def test_a_plaintext_backup_of_kudus_encrypted_servers_is_refused(tmp_path):
     with new_cluster("real", 1, 1, "encrypt_data_at_rest=true") as cluster, cluster.connect() as client:
-        backup_table(small_table(client), tmp_path)
-    assert "its backup is not encrypted" in caplog.text
+        table = small_table(client)
+        with pytest.raises(InvalidArgument, match="is encrypted at rest"):
+            backup_table(table, tmp_path)
 
 
 def test_a_backup_is_checked_compared_and_continued_by_a_stream(cluster, client, tmp_path):

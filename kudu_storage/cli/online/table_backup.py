@@ -72,11 +72,13 @@ class BackupTime(click.ParamType):  # type: ignore[type-arg]
 @click.option("--with_table", "other_names", multiple=True, metavar="NAME",
               help="Another table to back up as of the same time. It can be given several times.")
 @click.option("--full", is_flag=True, help="Write all rows, even if DIR has an earlier backup of the table.")
+@click.option("--allow_plaintext", "--allow-plaintext", is_flag=True,
+              help="Without a key, back up a table that is encrypted at rest, or whose last backup is encrypted.")
 @_with_quiet
 @with_backup_keys
 @with_connection
 def backup(masters: tuple[Address, ...], table_name: str, directory: str, other_names: tuple[str, ...], full: bool,
-           quiet: bool, keys: Keys, connection: Connection) -> None:
+           allow_plaintext: bool, quiet: bool, keys: Keys, connection: Connection) -> None:
     """Back up a TABLE into DIR: all rows the first time, and then the changes since the last backup.
 
     The layout is that of Kudu's backup job. DIR can hold the backups of many tables. It is a directory, or an address
@@ -88,7 +90,8 @@ def backup(masters: tuple[Address, ...], table_name: str, directory: str, other_
 
     with connection.client(masters) as client, closing(RowProgress(table_name, quiet=quiet)) as line:
         tables = [client.table(name) for name in (table_name, *other_names)]
-        written = write_backups(tables, directory, keys, full=full, timeout=connection.timeout_s, progress=line)
+        written = write_backups(tables, directory, keys, full=full, timeout=connection.timeout_s, progress=line,
+                                allow_plaintext=allow_plaintext)
     for table, done in zip(tables, written, strict=True):
         kind, rows = ("a full", "rows") if done.since is None else ("an incremental", "changed rows")
         click.echo(f"Wrote {kind} backup of {table.name} as of {time_text(int(done.path.name))}, with {done.rows} "

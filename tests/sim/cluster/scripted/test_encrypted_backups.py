@@ -1,10 +1,8 @@
-"""Backups with a key, and the warnings about those of an encrypted cluster without one."""
+"""Backups with a key, and the refusal of those of an encrypted cluster without one."""
 from __future__ import annotations
 
 import json
-import logging
 import os
-from logging.handlers import BufferingHandler
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
@@ -13,10 +11,10 @@ from support.models.table_histories import altered, contents, rows_of, write
 
 import kudu_storage.client as kudu
 from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup import backup_checkpoint, backup_table, past, plaintext, restore_table
+from kudu_storage.backup import backup_checkpoint, backup_table, restore_table
 from kudu_storage.backup.encryption import Keys
 from kudu_storage.backup.following import Follower
-from kudu_storage.errors import MissingKey, WrongKey
+from kudu_storage.errors import InvalidArgument, MissingKey, WrongKey
 from kudu_storage.fs.files.key_providers import ClusterKey
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_backup_commands import new_table
@@ -57,12 +55,12 @@ def test_an_encrypted_chain_needs_its_key_in_each_command(cluster, client, tmp_p
 
 
 @pytest.mark.slow
-def test_a_plaintext_backup_after_an_encrypted_one_is_warned_of(cluster, client, tmp_path):
+def test_a_plaintext_backup_after_an_encrypted_one_must_be_asked_for(cluster, client, tmp_path):
     backup_table(table := new_table(client), tmp_path, key=KEY)
-    logging.getLogger(past.__name__).addHandler(warnings := BufferingHandler(10))
-    for _ in range(2):
+    with pytest.raises(InvalidArgument, match=r"(?s)but the previous one.*allow_plaintext=True"):
         backup_table(table, tmp_path, full=True)
-    assert ["will not be encrypted" in record.getMessage() for record in warnings.buffer] == [True]
+    assert backup_table(table, tmp_path, full=True, allow_plaintext=True).since is None
+    assert backup_table(table, tmp_path, full=True).since is None
 
 
 @pytest.mark.slow
@@ -92,17 +90,18 @@ def test_a_copy_begins_with_an_encrypted_backup(cluster, client, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("cluster", "expected"), [
-    (SimulatedCluster(1), [0, 0, 0]), (SimulatedCluster(1, flags={"encrypt_data_at_rest": True}), [2, 1, 0])],
-    ids=["plain", "encrypted"])
-def test_a_plaintext_backup_of_an_encrypted_table_is_warned_of(cluster, client, tmp_path, expected):
-    table, counts = new_table(client), []
-    logging.getLogger(plaintext.__name__).addHandler(warnings := BufferingHandler(10))
-    for name, umask, key in (("open", 0o022, None), ("private", 0o027, None), ("encrypted", 0o022, KEY)):
-        os.umask(umask)
-        warnings.flush()
-        backup_table(table, tmp_path / name, key=key)
-        counts.append(len(warnings.buffer))
-        for record, words in zip(warnings.buffer, ("its backup is not encrypted", "let all users read"), strict=False):
-            assert words in record.getMessage()
-    assert counts == expected
+@pytest.mark.parametrize("cluster", [SimulatedCluster(1, flags={"encrypt_data_at_rest": True,
+                                                                "encryption_key_provider": "default"})])
+def test_a_plaintext_backup_of_an_encrypted_table_must_be_asked_for(cluster, client, tmp_path):
+    table, backup = new_table(client), ("table", "backup", cluster.master_addresses, "t", str(tmp_path / "plain"))
+    for kind in "a full", "an incremental":
+        with pytest.raises(InvalidArgument, match="table 't' is encrypted at rest"):
+            backup_table(table, tmp_path / "plain")
+        assert "--allow_plaintext" in refusal(*backup)
+        assert f"Wrote {kind} backup" in succeeds(*backup, "--allow_plaintext")
+    assert backup_table(table, tmp_path / "encrypted", key=KEY).since is None
+
+
+def test_other_users_cannot_read_a_backup(cluster, client, tmp_path):
+    os.umask(0o022)
+    assert backup_table(new_table(client), tmp_path).path.stat().st_mode & 0o777 == 0o750
