@@ -27,6 +27,7 @@ from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked, MissingKey, NoSpace
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import KeyProvider
+from kudu_storage.fs.files.permissions import keep_others_out
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.files.verdict import ReplicaFiles, State, Way, judge_replica
@@ -80,7 +81,8 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
                  repairs: bool = False, is_synced: bool = True) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
     make_directory(directory, disk)
-    instance_file = os.path.join(directory, "instance")
+    if not exists(instance_file := os.path.join(directory, "instance")):
+        keep_others_out(directory)
     _check_instance(instance_file, names.uuid(me), me, provider, disk)
     check_restored_group(directory, tablet_id)
     unlock([instance_file], provider)

@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import stat
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
@@ -13,8 +14,9 @@ from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.layout import WALS
+from kudu_storage.fs.files.permissions import is_open_to_others
 from kudu_storage.fs.files.presence import status_of
-from kudu_storage.fs.files.rights import disk_for_owner_of
+from kudu_storage.fs.files.rights import Rights, disk_for_owner_of
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.lock_space import reserve_lock_space
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log
@@ -44,7 +46,10 @@ class LogDirectory:
         self.key: DirectoryKey | None = None        # set by the opener of an encrypted log
         self.lock = _lock(path, create, disk, fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX)
         self.identity = _identity(os.fstat(self.lock.fd))
-        if os.path.basename(os.path.dirname(path)) != WALS:     # A replica's log is never shared.
+        # A directory that existed may hold other files too, so it keeps its mode, and the segments keep others out.
+        if type(disk) is Disk and _is_exposed(path) and not (model := Rights.of(self.lock.fd)).mode & stat.S_IROTH:
+            self.disk = InheritingDisk(*model)
+        if not _is_replicas(path):      # A replica's log is never shared.
             reserve_lock_space(self.lock.fd)
 
     @property
@@ -98,11 +103,20 @@ def ensure_directory(directory: str, create: bool, disk: Disk) -> None:
         missing.append(parent)
         parent = os.path.dirname(parent)
     try:
-        os.makedirs(directory, exist_ok=True)
+        os.makedirs(directory, 0o777 if _is_replicas(directory) else 0o770, exist_ok=True)
     except OSError as error:
         raise DiskError(f"cannot create the log's directory: {error.strerror}", path=directory) from error
     for made in reversed(missing):
         disk.sync_dir(os.path.dirname(made))
+
+
+def _is_replicas(directory: str) -> bool:
+    return os.path.basename(os.path.dirname(directory)) == WALS
+
+
+def _is_exposed(directory: str) -> bool:
+    """Return whether other users can enter a log's directory. A replica's lies in one that keeps them out."""
+    return not _is_replicas(directory) and is_open_to_others(os.stat(directory).st_mode)
 
 
 def require_log(directory: str, create: bool) -> None:
@@ -123,7 +137,8 @@ def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:
             require_log(directory, create)
             if isinstance(disk, InheritingDisk):
                 disk.close(disk.open(name, os.O_RDWR | os.O_CREAT))
-        lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT)
+        mode = 0o640 if _is_exposed(directory) else 0o644
+        lock = LockFile(name, os.O_RDWR if there else os.O_RDWR | os.O_CREAT, mode)
     except OSError as error:
         if isinstance(error, KuduStorageError):
             raise

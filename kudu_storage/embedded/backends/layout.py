@@ -19,6 +19,7 @@ from kudu_storage.fs.consensus_metadata import sole_voter_metadata, write_consen
 from kudu_storage.fs.file_system import all_roots, format_file_system, server_instance, superblock_paths
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, is_tablet_id
+from kudu_storage.fs.files.permissions import keep_others_out
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock, unpartitioned_superblock, write_superblock
@@ -89,6 +90,9 @@ def _prepare(roots: ServerRoots, provider: KeyProvider | None, disk: Disk) -> No
         except InvalidArgument:
             if not _is_laid_out(roots):     # else another thread or process was quicker
                 raise
+    if not superblock_paths(roots):
+        for root in all_roots(roots):
+            keep_others_out(root)
     roots.unlock(provider)
 
 

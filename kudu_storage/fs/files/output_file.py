@@ -33,7 +33,7 @@ _NAME_CHARACTERS_KEPT: Final = 40       # of the name, in that of the temporary 
 @contextlib.contextmanager
 def open_output(path: str | os.PathLike[str]) -> Iterator[BinaryIO]:
     """Yield a binary file for writing `path`. It is renamed into place when the block ends, or removed if the block
-    raises.
+    raises. Other users cannot read a new file, and one that exists keeps its mode.
 
     Raises InvalidArgument for a file of a log or tablet, DiskError with the system's `errno` if a system call fails,
     and whatever the block raises.
@@ -79,7 +79,7 @@ def _temporary_beside(target: str) -> tuple[str, int]:
         raise InvalidArgument("this file belongs to a log or a tablet", path=target, advice="another name")
     directory, base = os.path.split(target)
     temporary = os.path.join(directory, f".{base[:_NAME_CHARACTERS_KEPT]}.{secrets.token_hex(4)}.tmp")
-    return temporary, os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o666)
+    return temporary, os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o660)
 
 
 def is_stream(path: str | os.PathLike[str]) -> bool:

@@ -1,10 +1,11 @@
-"""Gives a copy no more readers than its source has, and its source's owner. Does blocking I/O, and raises OSError.
+"""Keeps other users out of a new store, and gives a copy its source's owner and no more readers. Raises OSError.
 
 Permissions are only taken away, so the umask holds too. A source's access control list is not copied: the users whom
 only that list admits cannot read the copy.
 """
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import stat
@@ -34,12 +35,15 @@ class Permissions(NamedTuple):
 
     @classmethod
     def reaching(cls, directory: str | os.PathLike[str], *, seen_from: str | os.PathLike[str]) -> Permissions:
-        """Return a directory's, without the users whom a parent keeps out that does not guard `seen_from` too."""
+        """Return the most that a directory's copy at `seen_from` may allow.
+
+        That is nothing for other users, and nothing for those whom a parent keeps out that does not guard the copy too.
+        """
         found, copy = cls.of(directory), Path(os.path.realpath(seen_from))
         for parent in Path(os.path.realpath(directory)).parents:
             if not copy.is_relative_to(parent):
                 found = found.behind(cls.of(parent))
-        return found
+        return found._replace(other_bits=0)
 
     def behind(self, directory: Permissions) -> Permissions:
         """Return what is left for those who may search a directory."""
@@ -62,6 +66,18 @@ def restrict(file: str | os.PathLike[str] | int, model: Permissions) -> None:
     mode = stat.S_IMODE(found.mode)
     if (tighter := mode & (stat.S_ISGID | stat.S_IRWXU | group_bits << 3 | other_bits)) != mode:
         set_mode(file, tighter)
+
+
+def keep_others_out(directory: str | os.PathLike[str]) -> None:
+    """Take a new store's directory from other users. Its group and its access control list keep their rights."""
+    with contextlib.suppress(OSError):      # It is another user's, who decides that.
+        if is_open_to_others(mode := os.stat(directory).st_mode):
+            os.chmod(directory, stat.S_IMODE(mode) & ~stat.S_IRWXO)
+
+
+def is_open_to_others(directory_mode: int) -> bool:
+    """Return whether other users can enter a directory, except one that they may write, which is shared on purpose."""
+    return directory_mode & (stat.S_IXOTH | stat.S_IWOTH) == stat.S_IXOTH
 
 
 def give_away(file: str | os.PathLike[str] | int, model: Permissions) -> None:

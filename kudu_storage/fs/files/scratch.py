@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.process.temporary_files import temporary_root
 
 _PREFIX: Final = "kudu-storage.scratch."
-_ON_DISK: Final = "/var/tmp"        # /tmp is often in memory.
 _FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
@@ -21,7 +21,7 @@ _FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 def scratch_directory(parent: str | os.PathLike[str] | None = None) -> Iterator[Path]:
     """Yield an empty directory in `parent`, which defaults to TMPDIR or else /var/tmp. Raises OSError."""
     if parent is None:
-        parent = os.environ.get("TMPDIR") or (_ON_DISK if os.access(_ON_DISK, os.W_OK) else tempfile.gettempdir())
+        parent = temporary_root()
     prefix = f"{_PREFIX}{os.uname().nodename}."     # On NFS, a directory's lock does not exclude other machines.
     for left in Path(parent).glob(f"{prefix}{'?' * 8}"):
         with contextlib.suppress(OSError), LockFile(str(left), _FLAGS) as lock:
