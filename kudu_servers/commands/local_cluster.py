@@ -14,6 +14,8 @@ import click
 from kudu_servers.base.flags import IGNORED
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import count_of, kept_ports
+from kudu_servers.local.supervisor import KEEP_TABLES
+from kudu_storage.wal.way_out import command
 
 _MASTER_PORT: Final = 7051
 _POLL_S: Final = 0.5
@@ -36,7 +38,7 @@ _with_engine = click.option("--engine", type=click.Choice(["ours", "real"]), def
 @click.argument("tservers", type=int, required=False)
 @click.option("--dir", "folder", type=click.Path(file_okay=False, path_type=Path),
               help="Directory for the cluster's data. An existing cluster there is restarted. Default: a temporary "
-                   "directory that is removed on exit.")
+                   "directory, which is removed on exit unless the cluster has a table.")
 @click.option("--masters", type=int, metavar="NUMBER",
               help="Number of masters. Default: 1, or as many as the cluster in --dir has.")
 @click.option("--rpc-base-port", "--rpc_base_port", type=int, metavar="PORT",
@@ -61,9 +63,13 @@ def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_
         masters = count_of("master", kept) or 1
     if rpc_base_port is None:
         rpc_base_port = 0 if kept else _MASTER_PORT
-    with _until_signal(), LocalCluster(
-            tservers, masters=masters, folder=folder, base_port=rpc_base_port, engine=engine, flags=flag,
-            master_flags=master_flag, tserver_flags=tserver_flag, web=True) as cluster:
+    cluster = LocalCluster(tservers, masters=masters, folder=folder, base_port=rpc_base_port, engine=engine,
+                           flags=("log_force_fsync_all=true", *flag), master_flags=master_flag,
+                           tserver_flags=tserver_flag, web=True)
+    with _until_signal(), contextlib.ExitStack() as afterwards, cluster:
+        if folder is None:
+            (cluster.folder / KEEP_TABLES).touch()
+            afterwards.callback(_name_if_kept, cluster)
         for warning in _ignored_flags(cluster):
             click.echo(warning, err=True)
         click.echo(_greeting(cluster, is_kept=folder is not None))
@@ -72,6 +78,12 @@ def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_
             for crash in cluster.crashed():
                 click.echo(crash, err=True)
         raise click.ClickException("all servers have exited")
+
+
+def _name_if_kept(cluster: LocalCluster) -> None:
+    if cluster.folder.exists():
+        again = command("up", "--dir", cluster.folder, *([] if cluster.engine == "ours" else ["--engine=real"]))
+        click.echo(f"The cluster has a table, so its directory is kept. {again} starts it again.")
 
 
 @contextlib.contextmanager
@@ -93,7 +105,7 @@ def _greeting(cluster: LocalCluster, *, is_kept: bool) -> str:
     return "\n".join([
         *(f"{one.name:11} {one.address:16} pid {one.pid:<8} {one.url or ''}".rstrip() for one in cluster.servers),
         f"\nData and logs are in {click.format_filename(cluster.folder)}. Ctrl-C stops the servers"
-        + ("." if is_kept else " and removes it; --dir keeps data."),
+        + ("." if is_kept else " and removes it, unless it has a table."),
         "To try the cluster, paste this into Python:\n", _SNIPPET.format(masters=cluster.master_addresses),
         f"ready masters={cluster.master_addresses}"])
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -89,6 +90,21 @@ def test_the_snippet_runs_and_a_directory_keeps_rows_and_addresses(tmp_path: Pat
         assert len(client.list_tablet_servers()) == 2
     assert "and 2 tablet server(s)" in refusal(capsys, 1, "--dir", tmp_path)
     assert "has 1 master(s)" in refusal(capsys, "--masters=3", "--dir", tmp_path)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+def test_a_temporary_directory_with_a_table_is_kept(number: signal.Signals, temporary: Path) -> None:
+    with until_ready(*COMMAND, "up", 1, "--rpc-base-port=0") as (process, said):
+        snippet, masters = re.search(r"\n(import .*)\nready masters=(.*)\n", said, re.DOTALL).groups()
+        exec(snippet, {})
+        processes = processes_in(said)
+        os.killpg(process.pid, number)
+        advice = re.findall("`kudu-storage (.*)`", process.stdout.read())
+        wait_until(lambda: all(map(is_gone, processes)), "all to end")
+    (kept,) = temporary.iterdir()
+    assert advice == ([] if number == signal.SIGKILL else [shlex.join(["up", "--dir", str(kept)])])
+    with until_ready(*COMMAND, "up", "--dir", kept), connect(masters) as client:
+        assert client.table("people").get(1) == (1, "Ada")
 
 
 @pytest.mark.parametrize("victim", ["its process group", "the keeper"])

@@ -7,7 +7,15 @@
      own session, so a signal to the owner's process group spares it.
  K3  When the supervisor is killed, the kernel kills the servers.
 """
+import shutil
+from pathlib import Path
 from typing import Final
 
 HOST: Final = "127.0.0.1"
 PACKET_BYTES_MAX: Final = 128 * 1024     # of a request or a response, as JSON
+KEEP_TABLES: Final = "keep-tables"      # A temporary directory with this file stays if it has a table.
+
+
+def remove_temporary(directory: Path) -> None:
+    if not ((directory / KEEP_TABLES).exists() and any(directory.glob("tserver-*/tablet-meta/*"))):
+        shutil.rmtree(directory, ignore_errors=True)

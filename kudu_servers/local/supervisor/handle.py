@@ -6,7 +6,6 @@ import itertools
 import json
 import math
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -17,7 +16,7 @@ import weakref
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from kudu_servers.local.supervisor import PACKET_BYTES_MAX
+from kudu_servers.local.supervisor import PACKET_BYTES_MAX, remove_temporary
 from kudu_storage.errors import InvalidArgument, ServerFailed
 from kudu_storage.process import own_process
 
@@ -133,4 +132,4 @@ def _end(owner: int, process: subprocess.Popen[bytes] | _Fork, requests: socket.
     except subprocess.TimeoutExpired:
         process.kill()
     if process.wait() and temporary is not None:
-        shutil.rmtree(temporary, ignore_errors=True)
+        remove_temporary(temporary)

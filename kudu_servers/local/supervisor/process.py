@@ -6,12 +6,12 @@ import json
 import os
 import resource
 import selectors
-import shutil
 import signal
 import socket
+from pathlib import Path
 from typing import Final
 
-from kudu_servers.local.supervisor import PACKET_BYTES_MAX, child
+from kudu_servers.local.supervisor import PACKET_BYTES_MAX, child, remove_temporary
 from kudu_servers.local.supervisor.relay import Relay
 
 # How often the supervisor checks that its owner is alive. An exit is noticed at once unless a fork of the owner holds
@@ -101,7 +101,7 @@ def main(owner: int, temporary: str | None, preload: bool) -> None:
     finally:
         servers.kill_all()
         if temporary is not None:
-            shutil.rmtree(temporary, ignore_errors=True)
+            remove_temporary(Path(temporary))
     os._exit(0)     # the owner waits, and need not wait for modules to be taken apart
 
 
