@@ -14,13 +14,13 @@ from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import ColumnSchema
 
 
-def json_lines(event: Event, partitions: PartitionSchema) -> Iterator[bytes]:
+def json_lines(event: Event, partitions: PartitionSchema, strings_as_binary: bool = False) -> Iterator[bytes]:
     """Yield an event of a table with these partitions, in pieces of whole lines. Each row is a line."""
     match event:
         case Upserted(rows):
-            yield from _row_lines(b'{"event":"upsert","row":', rows.blocks)
+            yield from _row_lines(b'{"event":"upsert","row":', rows.blocks, strings_as_binary)
         case Deleted(keys):
-            yield from _row_lines(b'{"event":"delete","key":', keys.blocks)
+            yield from _row_lines(b'{"event":"delete","key":', keys.blocks, strings_as_binary)
         case SchemaChanged(schema, previous, table_name):
             yield _line(event="schema", table=table_name, snapshot=previous is None, columns=list(map(_column, schema)))
         case Checkpoint():
@@ -31,9 +31,9 @@ def json_lines(event: Event, partitions: PartitionSchema) -> Iterator[bytes]:
                         upper=_bound(event.upper, event.encoded[1], partitions))
 
 
-def _row_lines(start: bytes, blocks: Iterable[ColumnBlock]) -> Iterator[bytes]:
+def _row_lines(start: bytes, blocks: Iterable[ColumnBlock], strings_as_binary: bool) -> Iterator[bytes]:
     for block in blocks:
-        for piece in jsonl_pieces(block, MIB):      # a line break within a value is escaped
+        for piece in jsonl_pieces(block, MIB, strings_as_binary):      # a line break within a value is escaped
             yield start + piece[:-1].replace(b"\n", b"}\n" + start) + b"}\n"
 
 

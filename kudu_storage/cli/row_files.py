@@ -66,7 +66,7 @@ def with_csv_options(command: Callable[..., Any]) -> Callable[..., Any]:
     raw = click.option("--csv-raw", "--csv_raw", is_flag=True,
                        help="Write CSV text unmodified, for programs. By default, text that begins with = + - @, a tab "
                             "or a carriage return is prefixed with an apostrophe, so that a spreadsheet does not "
-                            "evaluate it as a formula.")
+                            "evaluate it as a formula. A signed number is not.")
     bom = click.option("--csv-bom", "--csv_bom", is_flag=True,
                        help="Start CSV output with a byte-order mark, so that spreadsheets recognize it as UTF-8.")
     return raw(bom(command))
@@ -74,7 +74,7 @@ def with_csv_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 with_strings_as_binary = click.option(
     "--strings-as-binary", "--strings_as_binary", is_flag=True,
-    help="Write STRING and VARCHAR columns as binary in Arrow and Parquet output, so that they need not be UTF-8.")
+    help="Write STRING and VARCHAR columns as binary, which is base64 in CSV and JSON, so that they need not be UTF-8.")
 
 
 def row_file(out: Path | None, form: str | None, default: str, *, csv_raw: bool, csv_bom: bool,
@@ -83,8 +83,6 @@ def row_file(out: Path | None, form: str | None, default: str, *, csv_raw: bool,
     chosen = _format(out, form, default)
     if (csv_raw or csv_bom) and chosen != "csv":
         raise click.UsageError(f"--csv-raw and --csv-bom require --format csv, but the output format is {chosen}")
-    if strings_as_binary and chosen not in ("arrow", "parquet"):
-        raise click.UsageError(f"--strings-as-binary requires Arrow or Parquet output, but the format is {chosen}")
     path = None if out is None or str(out) in _STANDARD_OUTPUT else out
     rows = RowFile(path, cast("Format", chosen), csv_raw, csv_bom, strings_as_binary)
     if path is not None:

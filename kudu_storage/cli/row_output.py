@@ -29,17 +29,23 @@ def write_rows(blocks: Iterable[ColumnBlock], schema: Schema, format: Format, ou
                strings_as_binary: bool = False, raw_text: bool = False, byte_order_mark: bool = False) -> int:
     """Write all rows of `blocks` to `out` and return their number. May block on `out`.
 
-    `strings_as_binary` applies to Arrow and Parquet; see ArrowStream. The other options apply to CSV: `raw_text` omits
-    the apostrophe that stops a spreadsheet from evaluating a string, and `byte_order_mark` starts the file with UTF-8's
-    mark. Raises MissingExtra if the format needs pyarrow and it is not installed, and whatever `blocks` raises.
+    Text that is not UTF-8 raises BadFormat, unless `strings_as_binary` writes all text as BINARY. In CSV, `raw_text`
+    omits the apostrophe that stops a spreadsheet from evaluating a string, and `byte_order_mark` starts the file with
+    UTF-8's mark. Raises MissingExtra if the format needs pyarrow and it is not installed, and whatever `blocks` raises.
     """
-    if format == "jsonl":
-        return _write_jsonl(blocks, out)
-    if format == "csv":
-        return _write_csv(blocks, schema, out, raw_text, byte_order_mark)
+    if format not in FORMATS:
+        raise InvalidArgument(f"unknown output format {format!r}", advice=f"one of {', '.join(FORMATS)}")
     if format in ("arrow", "parquet"):
         return _write_with_pyarrow(blocks, schema, format, out, strings_as_binary)
-    raise InvalidArgument(f"unknown output format {format!r}", advice=f"one of {', '.join(FORMATS)}")
+    if format == "csv":
+        _write_all(out, (codecs.BOM_UTF8 if byte_order_mark else b"") + row_text.csv_header(schema, raw_text))
+    rows = 0
+    for block in blocks:
+        for piece in (row_text.csv_pieces(block, _PIECE_BYTES, raw_text, strings_as_binary) if format == "csv"
+                      else row_text.jsonl_pieces(block, _PIECE_BYTES, strings_as_binary)):
+            _write_all(out, piece)
+        rows += block.row_count
+    return rows
 
 
 def require_format(format: Format) -> None:
@@ -53,26 +59,6 @@ def _write_all(out: BinaryIO, data: bytes | memoryview) -> None:
     left = memoryview(data)
     while left.nbytes:
         left = left[out.write(left):]
-
-
-def _write_jsonl(blocks: Iterable[ColumnBlock], out: BinaryIO) -> int:
-    rows = 0
-    for block in blocks:
-        for piece in row_text.jsonl_pieces(block, _PIECE_BYTES):
-            _write_all(out, piece)
-        rows += block.row_count
-    return rows
-
-
-def _write_csv(blocks: Iterable[ColumnBlock], schema: Schema, out: BinaryIO, raw_text: bool,
-               byte_order_mark: bool) -> int:
-    _write_all(out, (codecs.BOM_UTF8 if byte_order_mark else b"") + row_text.csv_header(schema, raw_text))
-    rows = 0
-    for block in blocks:
-        for piece in row_text.csv_pieces(block, _PIECE_BYTES, raw_text):
-            _write_all(out, piece)
-        rows += block.row_count
-    return rows
 
 
 class _Sink:

@@ -19,7 +19,7 @@ from click.core import ParameterSource
 from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.cli.hybrid_time import time_bound
 from kudu_storage.cli.keys import require_log_key, with_file_keys, with_old_keys
-from kudu_storage.cli.row_files import row_file, with_csv_options
+from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.units import FractionalSeconds
 
 if TYPE_CHECKING:
@@ -221,8 +221,9 @@ def parse_index_range(text: str | None) -> tuple[int | None, int | None] | None:
               help="Output format. Default: inferred from the --out file name, otherwise jsonl.")
 @click.option("--out", type=click.Path(dir_okay=False), help="Write to this file instead of standard output.")
 @with_csv_options
+@with_strings_as_binary
 @with_file_keys
-def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool) -> None:
+def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool, strings_as_binary: bool) -> None:
     """Export every row operation and plain entry of a log directory or one segment as a table.
 
     If part of the log cannot be read, the rest goes to the --out name with ".incomplete" appended.
@@ -234,7 +235,8 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool) 
     given = click.get_current_context().get_parameter_source("form") is not ParameterSource.DEFAULT
     rows = row_file(None if out is None else Path(out), form if given else None, form, csv_raw=csv_raw, csv_bom=csv_bom)
     with OfflineLog(path) as log:
-        done = run(log, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom)
+        done = run(log, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom,
+                   strings_as_binary=strings_as_binary)
         counts = [f"{done.row_operations} row operations"] if done.row_operations or not done.plain_entries else []
         summary = " and ".join([*counts, f"{done.plain_entries} plain entries"] if done.plain_entries else counts)
         if log.problems:

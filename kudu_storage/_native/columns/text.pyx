@@ -7,11 +7,6 @@ no Python object is made for a cell.
 cdef enum:
     OUT_BYTES_FIRST = 65536
     SCALE_MAX = 38
-    # What a byte means in a string: copied as it is, escaped in JSON, the start of a character of several bytes.
-    BYTE_PLAIN = 0
-    BYTE_ESCAPED = 1
-    BYTE_HIGH = 2
-    # From 0001-01-01 to 9999-12-31, in days since 1970: the dates that readers know.
 
 
 cdef struct Out:
@@ -26,17 +21,8 @@ cdef struct ColumnPlan:
     const uint8_t* prefix           # written before the cell; borrowed from Plan.prefixes
     size_t prefix_bytes
 
-cdef uint8_t[256] _byte_class
 cdef const char* _HEX = b"0123456789abcdef"
 cdef const char* _BASE64 = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-
-
-def _fill_byte_classes():
-    for byte in range(256):
-        _byte_class[byte] = BYTE_HIGH if byte >= 0x80 else BYTE_ESCAPED if byte < 0x20 or byte in b'"\\' else BYTE_PLAIN
-
-
-_fill_byte_classes()
 
 
 # -- the bytes written so far ------------------------------------------------------------------------------------------
@@ -93,17 +79,6 @@ cdef void put_escape(Out* out, uint8_t byte) noexcept nogil:
     put(out, _HEX[byte & 15])
 
 
-cdef inline size_t put_character(Out* out, const uint8_t* data, size_t size) noexcept nogil:
-    """A character of several bytes, or U+FFFD for what is none: at most four bytes. Returns the bytes used up."""
-    cdef bint valid
-    cdef size_t length = utf8_step(data, size, &valid)
-    if valid:
-        put_bytes(out, data, length)
-    else:
-        put_bytes(out, b"\xef\xbf\xbd", 3)
-    return length
-
-
 cdef int write_json_string(Out* out, const uint8_t* data, size_t size) noexcept nogil:
     cdef size_t at = 0, first
     if reserve(out, size + 2):
@@ -111,7 +86,7 @@ cdef int write_json_string(Out* out, const uint8_t* data, size_t size) noexcept 
     put(out, c'"')
     while at < size:
         first = at
-        while at < size and _byte_class[data[at]] == BYTE_PLAIN:
+        while at < size and data[at] >= 0x20 and data[at] != c'"' and data[at] != c'\\':
             at += 1
         # Room for this run, one escape, and the closing quote.
         if reserve(out, at - first + 8):
@@ -119,11 +94,8 @@ cdef int write_json_string(Out* out, const uint8_t* data, size_t size) noexcept 
         put_bytes(out, data + first, at - first)
         if at == size:
             break
-        if _byte_class[data[at]] == BYTE_HIGH:
-            at += put_character(out, data + at, size - at)
-        else:
-            put_escape(out, data[at])
-            at += 1
+        put_escape(out, data[at])
+        at += 1
     if reserve(out, 1):
         return -1
     put(out, c'"')
@@ -139,6 +111,17 @@ cdef bint needs_quotes(const uint8_t* data, size_t size) noexcept nogil:
     return size == 0
 
 
+cdef bint is_signed_number(const uint8_t* data, size_t size) noexcept nogil:
+    """Whether it is a sign and digits with at most one point or comma, which is no formula."""
+    cdef size_t at, mark_count = 0
+    for at in range(1, size):
+        if data[at] == c'.' or data[at] == c',':
+            mark_count += 1
+        elif not c'0' <= data[at] <= c'9':
+            return False
+    return mark_count <= 1 and size > 1 + mark_count and (data[0] == c'+' or data[0] == c'-')
+
+
 cdef bint needs_apostrophe(const uint8_t* data, size_t size) noexcept nogil:
     """Whether a spreadsheet would compute it; and what looks as if it had its apostrophe already, so that taking one
     away always gives the text back."""
@@ -150,23 +133,18 @@ cdef bint needs_apostrophe(const uint8_t* data, size_t size) noexcept nogil:
 
 
 cdef int write_csv_string(Out* out, const uint8_t* data, size_t size, bint guarded) noexcept nogil:
-    """A byte becomes three at most (U+FFFD), a quote two."""
-    cdef size_t at = 0
+    cdef size_t at
     cdef bint quoted = needs_quotes(data, size)
-    if reserve(out, 3 * size + 3):
+    if reserve(out, 2 * size + 3):
         return -1
     if quoted:
         put(out, c'"')
-    if guarded and needs_apostrophe(data, size):
+    if guarded and needs_apostrophe(data, size) and not is_signed_number(data, size):
         put(out, c"'")
-    while at < size:
-        if data[at] >= 0x80:
-            at += put_character(out, data + at, size - at)
-            continue
+    for at in range(size):
         if data[at] == c'"':
             put(out, c'"')
         put(out, data[at])
-        at += 1
     if quoted:
         put(out, c'"')
     return 0
@@ -374,8 +352,9 @@ cdef class _Writer:
     cdef Out out
     cdef int64_t next_row
 
-    def __cinit__(self, ColumnBlock block not None, bint json_form, bint raw_text):
+    def __cinit__(self, ColumnBlock block not None, bint json_form, bint raw_text, bint strings_as_binary=False):
         cdef int32_t i
+        cdef int64_t row
         cdef bytes prefix
         memset(&self.out, 0, sizeof(Out))
         self.block = block
@@ -391,6 +370,14 @@ cdef class _Writer:
             prefix = prefix_of(column, i, json_form)
             self.prefixes.append(prefix)
             self.plans[i].form = form_of(column.type, json_form)
+            if self.plans[i].form == FORM_TEXT and strings_as_binary:
+                self.plans[i].form = FORM_BYTES
+            elif self.plans[i].form == FORM_TEXT:
+                with nogil:
+                    row = first_not_utf8(&block.buffers.columns[i], block.buffers.row_count)
+                if row >= 0:
+                    raise BadFormat(f"column {column.name!r}: the bytes of a string are not UTF-8",
+                                    advice="--strings-as-binary, which writes all strings in base64")
             self.plans[i].guarded = not json_form and not raw_text
             self.plans[i].scale = column.scale
             self.plans[i].prefix = <const uint8_t*> PyBytes_AS_STRING(prefix)
@@ -416,8 +403,8 @@ cdef class _Writer:
         return PyBytes_FromStringAndSize(<const char*> self.out.data, <Py_ssize_t> self.out.size)
 
 
-def _pieces(ColumnBlock block not None, bint json_form, piece_bytes, bint raw_text):
-    cdef _Writer writer = _Writer(block, json_form, raw_text)
+def _pieces(ColumnBlock block not None, bint json_form, piece_bytes, bint raw_text, bint strings_as_binary):
+    cdef _Writer writer = _Writer(block, json_form, raw_text, strings_as_binary)
     cdef size_t size_max
     if piece_bytes <= 0:
         raise InvalidArgument(f"invalid chunk size: {piece_bytes} bytes")
@@ -430,8 +417,8 @@ def jsonl(ColumnBlock block not None):
     return (<_Writer> _Writer(block, True, True)).rows(<size_t> -1)
 
 
-def jsonl_pieces(ColumnBlock block not None, piece_bytes):
-    return _pieces(block, True, piece_bytes, True)
+def jsonl_pieces(ColumnBlock block not None, piece_bytes, bint strings_as_binary=False):
+    return _pieces(block, True, piece_bytes, True, strings_as_binary)
 
 
 def csv(ColumnBlock block not None, bint header=False, bint raw_text=False):
@@ -439,8 +426,8 @@ def csv(ColumnBlock block not None, bint header=False, bint raw_text=False):
     return csv_header(block.schema, raw_text) + rows if header else rows
 
 
-def csv_pieces(ColumnBlock block not None, piece_bytes, bint raw_text=False):
-    return _pieces(block, False, piece_bytes, raw_text)
+def csv_pieces(ColumnBlock block not None, piece_bytes, bint raw_text=False, bint strings_as_binary=False):
+    return _pieces(block, False, piece_bytes, raw_text, strings_as_binary)
 
 
 def csv_header(schema, bint raw_text=False):

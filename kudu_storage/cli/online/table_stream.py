@@ -10,6 +10,7 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_backup import BackupTime, Time, chosen_chain, with_backup_keys
+from kudu_storage.cli.row_files import with_strings_as_binary
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
 
@@ -30,10 +31,12 @@ _CHECKPOINT_BYTES_MAX: Final = 64 * MIB     # a tablet takes some 45 bytes
 @click.option("--at", type=BackupTime(), metavar="TIME",
               help="With --from_backup, take the last backup at or before this time.")
 @click.option("--follow", is_flag=True, help="Wait for further changes until interrupted.")
+@with_strings_as_binary
 @with_backup_keys
 @with_connection
 def changes(masters: tuple[Address, ...], table_name: str, since: str | None, since_file: BinaryIO | None,
-            from_backup: str | None, at: Time | None, follow: bool, keys: Keys, connection: Connection) -> None:
+            from_backup: str | None, at: Time | None, follow: bool, strings_as_binary: bool, keys: Keys,
+            connection: Connection) -> None:
     """Print the rows of a TABLE and then its changes, as one JSON object on each line.
 
     The field "event" is schema, range_added, range_dropped, upsert, delete or checkpoint. To continue later, store
@@ -58,7 +61,7 @@ def changes(masters: tuple[Address, ...], table_name: str, since: str | None, si
         try:
             with table.changes(since, follow=follow, timeout=connection.timeout_s) as events:
                 for event in events:
-                    sys.stdout.buffer.writelines(json_lines(event, table.info.partition_schema))
+                    sys.stdout.buffer.writelines(json_lines(event, table.info.partition_schema, strings_as_binary))
                     sys.stdout.buffer.flush()
         except (InvalidCheckpoint, CheckpointExpired) as error:
             error.advice = error.advice and error.advice.replace("since=None", "a run without a starting point")

@@ -135,7 +135,8 @@ class _Incomplete(Exception):
 
 
 def export(source: str | os.PathLike[str] | OfflineLog, out: str | os.PathLike[str] | BinaryIO,
-           format: str = "jsonl", *, raw_text: bool = False, byte_order_mark: bool = False) -> Exported:
+           format: str = "jsonl", *, raw_text: bool = False, byte_order_mark: bool = False,
+           strings_as_binary: bool = False) -> Exported:
     """Write all row operations and plain entries of a log directory or of one segment file.
 
     `out` is a path, or a binary stream that is left open. "jsonl" formats values as
@@ -143,8 +144,8 @@ def export(source: str | os.PathLike[str] | OfflineLog, out: str | os.PathLike[s
     `byte_order_mark`. "arrow" is the Arrow IPC stream format, or the file format if the name ends in .arrow or
     .feather. A file gets its name only when it is complete. If the log has problems, ".incomplete" is appended to it.
 
-    Raises InvalidArgument for an unknown format, and ImportError without pyarrow. What cannot be read is passed over,
-    and reported at the end as offline_log.reading() does.
+    Raises InvalidArgument for an unknown format, ImportError without pyarrow, and BadFormat for text that is not UTF-8
+    unless `strings_as_binary`. What cannot be read is passed over, and reported as offline_log.reading() does.
     """
     if format not in FORMATS:
         raise InvalidArgument(f"unknown format {format!r}", advice=", ".join(FORMATS))
@@ -160,10 +161,12 @@ def export(source: str | os.PathLike[str] | OfflineLog, out: str | os.PathLike[s
         fates = _read_outcomes(log)
         as_text = format in ("jsonl", "csv")
         columns = fates.columns() | (entry_columns(as_text=as_text) if fates.has_plain_entries else {})
+        shown = {i: replace(column, type=types.BY_NAME["BINARY"], length=0)
+                 if strings_as_binary and i >= 0 and column.type.is_binary else column for i, column in columns.items()}
 
         def write(stream: BinaryIO) -> Exported:
             rows = _Counted(_rows(log, fates, columns, as_text))
-            writers[format](stream, _names(columns), columns, rows)
+            writers[format](stream, _names(columns), shown, rows)
             return Exported(rows.count - rows.plain_count, rows.plain_count)
 
         if not isinstance(out, str | os.PathLike) or is_stream(out):
@@ -339,18 +342,16 @@ def _json_row(row: ExportRow, names: dict[int, str], columns: dict[int, ColumnSc
         "set_columns": [names[i] for i in row.set_columns],
     }
     for column_id, name in names.items():
-        shown[name] = _lenient(json_value, columns[column_id], row.cells.get(column_id))
+        shown[name] = _value(json_value, columns[column_id], row.cells.get(column_id))
     return shown
 
 
-def _lenient(convert: Any, column: ColumnSchema, cell: bytes | None) -> Any:
-    """Convert a cell. Invalid UTF-8 is escaped, so that it does not end the export."""
+def _value(convert: Any, column: ColumnSchema, cell: bytes | None) -> Any:
     try:
         return convert(column, cell)
-    except BadFormat:
-        if cell is None or not column.type.is_binary:
-            raise
-        return cell.decode("utf-8", "backslashreplace")
+    except BadFormat as error:
+        error.advice = "--strings-as-binary" if column.type.is_binary else None
+        raise
 
 
 def _write_csv(out: BinaryIO, names: dict[int, str], columns: dict[int, ColumnSchema], rows: Iterable[ExportRow], *,
@@ -364,7 +365,7 @@ def _write_csv(out: BinaryIO, names: dict[int, str], columns: dict[int, ColumnSc
     for part in _parts(rows):
         block = ColumnBlock.from_tuples(schema, [
             (row.term, row.index, row.timestamp, row.op, row.outcome, " ".join(names[i] for i in row.set_columns),
-             *(_lenient(python_value, columns[i], row.cells.get(i)) for i in names)) for row in part])
+             *(_value(python_value, columns[i], row.cells.get(i)) for i in names)) for row in part])
         out.write(row_text.csv(block, raw_text=raw_text))
 
 
@@ -424,7 +425,7 @@ def _record_batches(pa: Any, schema: Any, names: dict[int, str], columns: dict[i
         ]
         for column_id in names:
             column = columns[column_id]
-            values = [_lenient(python_value, column, r.cells.get(column_id)) for r in part]
+            values = [_value(python_value, column, r.cells.get(column_id)) for r in part]
             arrays.append(_arrow_array(pa, column, values))
         yield pa.record_batch(arrays, schema=schema)
 

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from support.commands import refusal, succeeds
 from support.files import stopped
 
+from kudu_storage import Tablet, schema_of
 from kudu_storage.cli.local_replica import local_replica
 from kudu_storage.cli.replay import replay
 from kudu_storage.errors import NotFound
@@ -72,6 +74,22 @@ def test_export_writes_all_rows(root: Path, tmp_path: Path, suffix: str) -> None
     table = feather.read_table(out) if suffix == "arrow" else parquet.read_table(out)
     assert table.num_rows == rows and table.column_names == ["c", "k"]
     assert table.column("k").to_pylist() == sorted(table.column("k").to_pylist())
+
+
+@pytest.mark.parametrize("suffix", ["csv", "jsonl"])
+@pytest.mark.filterwarnings("ignore:.*not UTF-8")
+def test_no_export_changes_text_that_is_not_utf8(tmp_path: Path, suffix: str) -> None:
+    path, out = tmp_path / "t", tmp_path / "out" / f"rows.{suffix}"
+    with Tablet.create(path, schema_of({"name": "string key"})) as tablet, tablet.new_session() as session:
+        session.apply(tablet.new_insert({"name": "caf\udce9"}))
+    out.parent.mkdir()
+    for command in (["replay", path], ["local_replica", "export", tablet.tablet_id, path],
+                    ["wal", "export", path / "wals" / tablet.tablet_id]):
+        arguments = [*map(str, command), "--out", str(out)]
+        assert "--strings-as-binary" in refusal(*arguments) and not any(out.parent.iterdir())
+        succeeds(*arguments, "--strings-as-binary")
+        assert "Y2Fm6Q==" in out.read_text()
+        out.unlink()
 
 
 def test_export_says_beforehand_that_it_cannot_write_there(root: Path, tmp_path: Path) -> None:

@@ -97,11 +97,14 @@ def test_only_quotes_backslashes_and_control_characters_are_escaped(text: str) -
 @example(b"\xf0\x9f\x98")
 @example(b"\xe2\x82A\xc0\xaf\xf4\x90\x80\x80")
 @example(b"abc\xf0\x9f\x98\x80\xf0\x9f")
-def test_invalid_utf8_becomes_replacement_characters_as_in_python(data: bytes) -> None:
-    block = one_column("STRING", data.decode("utf-8", "surrogateescape"))
-    assert json.loads(single_cell(block)) == data.decode("utf-8", "replace")
-    [[cell]] = list(csv_module.reader(io.StringIO(csv(block, raw_text=True).decode("utf-8"), newline="")))
-    assert cell == data.decode("utf-8", "replace")
+def test_invalid_utf8_is_refused_unless_strings_are_written_as_binary(data: bytes) -> None:
+    block = one_column("STRING", "a", text := data.decode("utf-8", "surrogateescape"))
+    binary = one_column("BINARY", b"a", data)
+    for write, in_pieces in ((jsonl, jsonl_pieces), (csv, csv_pieces)):
+        assert b"".join(in_pieces(block, 1, strings_as_binary=True)) == write(binary)
+        if text != data.decode("utf-8", "replace"):
+            with pytest.raises(BadFormat, match=r"column 'c'.*not UTF-8.*--strings-as-binary"):
+                write(block)
 
 
 @pytest.mark.parametrize(("value", "text"), [
@@ -185,11 +188,12 @@ def test_csv_strings_read_back_by_the_standard_reader(rows: list[tuple[str, str]
     raw = csv(block, raw_text=True).decode("utf-8")
     assert [tuple(row) for row in csv_module.reader(io.StringIO(raw, newline=""))] == rows
     shown = [tuple(row) for row in csv_module.reader(io.StringIO(csv(block).decode("utf-8"), newline=""))]
-    assert not [cell for row in shown for cell in row if cell.startswith(COMPUTED)]
+    assert not [cell for row in shown for cell in row if cell.startswith(COMPUTED) and not re.fullmatch(r"[-+][\d.,]+", cell)]
     assert [tuple(re.sub(APOSTROPHE, "", cell) for cell in row) for row in shown] == rows
 
 
-@pytest.mark.parametrize("text", ["=1+1", "+1", "-5", "@SUM(A1)", "\t=1", "\r=1", "'=1", "''-"])
+@pytest.mark.parametrize("text", ["=1+1", "=1", "+1+1", "-5-A1", "-", "+.", "-1.2.3", "+47 22", "@SUM(A1)", "\t=1",
+                                  "\r=1", "'=1", "''-", "'+47"])
 def test_text_that_a_spreadsheet_would_compute_gets_an_apostrophe(text: str) -> None:
     for kind in ("STRING", "VARCHAR"):
         [[cell]] = csv_module.reader(io.StringIO(csv(one_column(kind, text)).decode(), newline=""))
@@ -199,7 +203,7 @@ def test_text_that_a_spreadsheet_would_compute_gets_an_apostrophe(text: str) -> 
     assert json.loads(single_cell(one_column("STRING", text))) == text
 
 
-@pytest.mark.parametrize("text", ["1-1", "a=b", "'", "'quoted'", " =1", "é", "'a-"])
+@pytest.mark.parametrize("text", ["1-1", "a=b", "'", "'quoted'", " =1", "é", "'a-", "+4722334455", "-5", "-.5"])
 def test_ordinary_text_gets_no_apostrophe(text: str) -> None:
     assert csv(one_column("STRING", text)).decode() == f"{text}\n"
 
