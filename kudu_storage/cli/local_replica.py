@@ -256,7 +256,7 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
     If a problem is found, nothing is written unless the rows up to that point are intact; see `kudu-storage replay`.
     """
     from kudu_storage.fs.blocks import open_block_manager
-    from kudu_storage.replay.log_replay import replay_files
+    from kudu_storage.replay.log_replay import ReplayOptions, replay_files
 
     rows = row_file(out, form, "csv", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
@@ -264,9 +264,9 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
         result = replay_files(roots.tablet(tablet), at=at, blocks=blocks, history_seconds=history_seconds)
         for problem in result.report.problems:
             click.echo(f"problem: {problem}", err=True)
-        if outside := result.report.time_note():
-            click.echo(f"warning: {outside}", err=True)
-        for note in result.report.notes():
+        if not result.report.problems and (doubt := ReplayOptions().doubt_about(result.report)):
+            raise doubt
+        for note in filter(None, [result.report.time_note(), *result.report.notes()]):
             click.echo(note, err=True)
         if result.tablet is not None:
             names = [name for name in columns.split(",") if name] or None

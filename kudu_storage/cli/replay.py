@@ -64,8 +64,8 @@ if TYPE_CHECKING:
 @click.option("--table-name", "--table_name", metavar="NAME",
               help="With --rebuild, the name of the new table. Default: the name that the files record, if any.")
 @click.option("--allow-short-log", "--allow_short_log", is_flag=True,
-              help="With --rebuild, accept a log that ends before --at, as an idle tablet's does, and an archive "
-                   "whose last segment is missing or not closed.")
+              help="Accept a log that ends before --at, as an idle tablet's does, and an archive whose last segment is "
+                   "missing or not closed.")
 @click.option("--old_encryption_key_file", "--old-encryption-key-file", "old_key_files", multiple=True, metavar="FILE",
               help="File that holds a cluster key which was rotated since the backup. It can be repeated.")
 @click.option("--quiet", is_flag=True, help="Do not show progress.")
@@ -99,8 +99,8 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
                            ("--table-name", table_name is not None)):
         if is_given and rebuild_out is None:
             raise click.UsageError(f"{flag} requires --rebuild")
-    if allow_short_log and (rebuild_out is None or (given_time is None and archive is None)):
-        raise click.UsageError("--allow-short-log requires --rebuild and --at or --archive")
+    if allow_short_log and given_time is None and archive is None:
+        raise click.UsageError("--allow-short-log requires --at or --archive")
     if branches and archive is None:
         raise click.UsageError("--branch requires --archive")
     if old_key_files and given_provider() is None:
@@ -153,6 +153,9 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         run.blocks = None if log_only else _blocks(fs_data_dirs, tablets)
         results = run.all(tablets, are_all=tablet is None)
         if rows is not None:
+            for result in results:
+                if not result.report.problems and (error := options.doubt_about(result.report)):
+                    raise error
             _write(results, rows)
     sys.exit(1 if run.has_refused or any(result.report.problems for result in results) else 0)
 

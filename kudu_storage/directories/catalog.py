@@ -3,6 +3,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import combinations
 from typing import Any
 
@@ -23,7 +24,8 @@ def read_catalog(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) ->
         if one.voters() and other.voters() and one.voters().isdisjoint(other.voters()):
             raise InvalidArgument(f"{one.server.roots.wal_root} and {other.server.roots.wal_root} belong to masters of "
                                   "different clusters", advice="the directories of one cluster")
-    rows = open_best(replicas, settings)
+    # One master suffices, because a catalog that is behind conflicts with the replicas (tables.layout_by_catalog).
+    rows = open_best(replicas, replace(settings, allow_missing=True))
     tablets: dict[str, dict[str, Any]] = defaultdict(dict)
     for tablet_id, tablet in catalog_entries(rows, TABLET_ENTRY, pb.SysTabletsEntryPB):
         is_gone = tablet.state in (tablet.REPLACED, tablet.DELETED)

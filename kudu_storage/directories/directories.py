@@ -21,7 +21,6 @@ from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
 from kudu_storage.common.listing import UnlistedInClass, unlisted
-from kudu_storage.common.majority import is_majority
 from kudu_storage.directories.catalog import read_catalog
 from kudu_storage.directories.replicas import (
     ReplaySettings,
@@ -55,7 +54,8 @@ class Directories(metaclass=UnlistedInClass):
     Args:
         *directories: The WAL, metadata and data directories of tablet servers and masters, in any order, or
             directories that hold them.
-        allow_missing: Read the tablets that are there, with a warning, instead of failing if a query needs others.
+        allow_missing: Read what is there, with a warning. Otherwise a query fails if it needs a tablet that is missing,
+            or one whose replicas in these directories may lack acknowledged writes, as a minority does.
         history_seconds: The servers' `--tablet_history_max_age_sec`, which no file records; -1 means forever. Without
             it, snapshots go back as far as the files prove complete.
 
@@ -71,9 +71,9 @@ class Directories(metaclass=UnlistedInClass):
             raise InvalidArgument("no directory was specified", advice="Directories(path)")
         self._servers = find_servers(Path(path(directory)) for directory in directories)
         self._may_spill = not any(server.is_encrypted for server in self._servers)
-        self._allow_missing = allow_missing
         self._settings = ReplaySettings(BlockCache(BLOCK_CACHE_BYTES),
-                                        None if history_seconds is None else checked_history_seconds(history_seconds))
+                                        None if history_seconds is None else checked_history_seconds(history_seconds),
+                                        allow_missing)
         self._lock = threading.RLock()
         self._tables: _Tables | None = None
         self._database = PerProcess(functools.partial(Database, may_spill=self._may_spill))     # Starting one is slow.
@@ -111,7 +111,7 @@ class Directories(metaclass=UnlistedInClass):
 
     def _look_up(self, name: str) -> TableSource:
         with self._lock:
-            return self._current().open(name, self._allow_missing)
+            return self._current().open(name)
 
     def close(self) -> None:
         """Release the files and the replayed rows."""
@@ -187,23 +187,20 @@ class _Tables:
             ids[name if uses[name] == 1 else f"{name}@{table_id}"] = table_id
         return ids
 
-    def open(self, name: str, allow_missing: bool) -> TableSource:
+    def open(self, name: str) -> TableSource:
         if name not in self.ids:
             raise NotFound(f"these directories have no table {name!r}", advice="one of names()")
         if name not in self._sources:
-            self._sources[name] = self._new_source(name, allow_missing)
+            self._sources[name] = self._new_source(name)
         return self._sources[name]
 
-    def _new_source(self, name: str, allow_missing: bool) -> TableSource:
-        table_id = self.ids[name]
+    def _new_source(self, name: str) -> TableSource:
+        table_id, allow_missing = self.ids[name], self._settings.allow_missing
         superblocks = [replica.superblock for replica in self._replicas[table_id]]
         known = self._catalog.get(table_id)
         layout = layout_by_replicas(superblocks) if known is None else layout_by_catalog(known, superblocks)
         tablets = [self._tablets[part.tablet_id] for part in layout.present]
         warnings = [missing_text(name, layout.missing)] if allow_missing and layout.missing else []
-        if few := sum(not is_majority(len(tablet.replicas), len(tablet.replicas[0].voters())) for tablet in tablets):
-            warnings.append(f"table {name!r} may lack its latest writes: these directories have no majority of the "
-                            f"replicas of {few} of its {len(tablets)} tablets")
         return TableSource(name, layout, tablets, allow_missing, warnings)
 
     def close(self) -> None:

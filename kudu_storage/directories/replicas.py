@@ -3,7 +3,8 @@
 B1  The best replica is the one whose log is known to be committed furthest.
 B2  An operation is known to be committed if it has a COMMIT, or if a majority of the voters received it from the leader
     that created it. A cluster that was killed has acknowledged writes of the second kind.
-B3  A replica that cannot be opened gives way to the next best, with a warning.
+B3  A replica that cannot be opened gives way to the next best.
+B4  Rows that may lack an acknowledged write are refused, unless the caller allows that.
 """
 from __future__ import annotations
 
@@ -30,6 +31,7 @@ from kudu_storage.wal.log_scan import LogScan
 from kudu_storage.wal.reader import list_segments, open_segment
 
 _log = logging.getLogger(__name__)
+OR_ALLOW_MISSING: Final = "or read what is there with --allow_missing (allow_missing=True)"
 _MTIME_RESOLUTION_NS: Final = 20_000_000     # two ticks of the slowest kernel clock
 
 
@@ -59,6 +61,7 @@ class ReplaySettings:
 
     cache: BlockCache
     history_seconds: int | None
+    allow_missing: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,30 +131,48 @@ def committed_index(end: LogEnd, ends: Iterable[LogEnd]) -> int:
 
 
 def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> FixedRows:
-    """Replay the best of a tablet's ready replicas (B1). If none can be opened, raises the first error."""
+    """Replay the best of a tablet's ready replicas (B1). Raises NotFound (B4), or the first replica's error."""
     failures: dict[ReplicaOnDisk, KuduStorageError] = {}
     ends: dict[ReplicaOnDisk, LogEnd] = {}
     for replica in replicas if len(replicas) > 1 else ():
         with _noting_failure(replica, failures):
             ends[replica] = _log_end(replica)
     indexes = {replica: committed_index(end, ends.values()) for replica, end in ends.items()}
-    for replica in sorted(replicas, key=lambda replica: indexes.get(replica, -1), reverse=True):
-        tablet_id, roots, end = replica.superblock.tablet_id, replica.server.roots, ends.get(replica)
+    ranked = sorted(replicas, key=lambda replica: indexes.get(replica, -1), reverse=True)
+    voters, tablet_id = ranked[0].voters(), ranked[0].superblock.tablet_id
+    lacks = f"table {ranked[0].superblock.table_name!r} may lack its latest writes"
+    voter_count = sum(end.uuid in voters or end.uuid is None for end in ends.values()) if len(replicas) > 1 else 1
+    if voters and not is_majority(voter_count, len(voters)):
+        _doubt(f"{lacks}: these directories have no majority of readable replicas of a tablet"
+               + "".join(f"; {failure}" for failure in failures.values()), settings)
+    for replica in ranked:
+        roots, end, rows = replica.server.roots, ends.get(replica), None
         committed = end.last if end is not None and indexes[replica] > end.commit_index else None
         with _noting_failure(replica, failures):
             rows = take_rows(roots, tablet_id, settings.cache, settings.history_seconds, shared=replica.blocks,
                              committed=committed)
-            for failure in failures.values():       # A better replica has given way to this one (B3).
-                _log.warning("tablet %s: reading the replica in %s, which may be behind one that cannot be read: %s",
-                             tablet_id, roots.wal_root, failure)
-            # With the logs of all voters, B2 finds every acknowledged write.
-            if rows.report.pending and not rows.report.pending_applied \
-                    and not replica.voters() <= {end.uuid for end in ends.values()}:
-                _log.warning("tablet %s in %s: %s", tablet_id, roots.wal_root, rows.report.pending_note())
-            if rows.report.unfinished_transactions:
-                _log.warning("tablet %s in %s: %s", tablet_id, roots.wal_root, rows.report.transactions_note())
-            return rows
+        if rows is None:
+            continue
+        place = f"tablet {tablet_id} in {roots.wal_root}"
+        for other, failure in failures.items():
+            _log.warning("%s is read instead of a replica that cannot be: %s", place, failure)
+            if indexes.get(other, -1) > indexes.get(replica, -1):
+                _doubt(f"{lacks}: {place} is behind a replica that cannot be read", settings)
+        # With the logs of all voters, B2 finds every acknowledged write.
+        if voter_count < len(voters) and ((rows.report.pending and not rows.report.pending_applied) or any(
+                other.last.index > rows.applied_index for other in ends.values())):
+            _doubt(f"{lacks}: {place} omits pending operations, which may have been acknowledged", settings)
+        if rows.report.unfinished_transactions:
+            _log.warning("%s: %s", place, rows.report.transactions_note())
+        return rows
     raise next(iter(failures.values()))
+
+
+def _doubt(text: str, settings: ReplaySettings) -> None:
+    """Raise NotFound, or warn (B4)."""
+    if not settings.allow_missing:
+        raise NotFound(text, advice=f"add the directories of the other tablet servers, {OR_ALLOW_MISSING}")
+    _log.warning("%s", text)
 
 
 @contextlib.contextmanager

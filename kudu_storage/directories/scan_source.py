@@ -1,7 +1,7 @@
 """A table in servers' directories as a Source of the scan interface. Read-only and thread-safe.
 
 S1  A tablet's log is replayed when a query needs the tablet, unless its files are unchanged since the last time. All
-    scans of one query read the same rows of it.
+    scans of one query or transaction read the same rows of it. A transaction omits what was written after its start.
 S2  A scan fails before its first row if its predicates do not exclude every missing part of the table.
 S3  Stores are read by column id, so a replica with an older schema version gives the same columns as the others.
 """
@@ -20,11 +20,12 @@ from weakref import WeakKeyDictionary
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best, replica_stamp
+from kudu_storage.common import hybrid_time
+from kudu_storage.directories.replicas import OR_ALLOW_MISSING, ReplaySettings, ReplicaOnDisk, open_best, replica_stamp
 from kudu_storage.directories.tables import Part, TableLayout
 from kudu_storage.embedded.backends.view import FixedRows
 from kudu_storage.errors import KuduStorageError, NotFound, ViewOutdated
-from kudu_storage.query.source import ReadPoint, Source
+from kudu_storage.query.source import Moment, ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Predicate
@@ -47,25 +48,28 @@ class LazyTablet:
         self._settings = settings
         self._lock = threading.Lock()
         self._stamp: object = None
-        self._by_query: WeakKeyDictionary[ReadPoint, FixedRows] = WeakKeyDictionary()
+        self._by_query: WeakKeyDictionary[Moment, tuple[FixedRows, int]] = WeakKeyDictionary()
         self.opened: FixedRows | None = None
 
-    def rows(self, at: ReadPoint) -> FixedRows:
-        """Return the rows that a query reads."""
+    def rows(self, at: ReadPoint) -> tuple[FixedRows, int]:
+        """Return the rows that a query reads, and its hybrid time in them."""
         with self._lock:
             if self.opened is not None:
                 self.opened.require_usable()
-            if at not in self._by_query:
+            if (moment := at.moment) not in self._by_query:
                 stamp = replica_stamp(self.replicas)
                 if self.opened is None or stamp != self._stamp:
                     self.opened = None      # its memory goes first
                     self.opened, self._stamp = open_best(self.replicas, self._settings), stamp
-                self._by_query[at] = self.opened
-            return self._by_query[at]
+                latest, until = self.opened.now(), moment.timestamp
+                if until is None and latest <= hybrid_time.now():       # Otherwise the files are from a clock ahead.
+                    until = moment.began
+                self._by_query[moment] = self.opened, latest if until is None else min(until, latest)
+            return self._by_query[moment]
 
     def close(self) -> None:
         with self._lock:
-            for rows in {self.opened, *self._by_query.values()}:
+            for rows in {self.opened, *(rows for rows, _ in self._by_query.values())}:
                 if rows is not None:
                     rows.close()
 
@@ -120,7 +124,7 @@ class TableSource:
             return 0
         try:
             opened = [rows for tablet in self.tablets if (rows := tablet.opened)] \
-                or [self.tablets[0].rows(ReadPoint())]
+                or [self.tablets[0].rows(ReadPoint())[0]]
         except KuduStorageError:
             return None         # a scan that needs the tablet reports it
         in_memory = sum(store.row_count for rows in opened for store in rows.view.memrowsets)
@@ -149,8 +153,7 @@ class TableSource:
     def _scan_tablet(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
                      rankings: Sequence[Ranking], at: ReadPoint, threads: int,
                      tablet: LazyTablet) -> Iterator[ColumnBlock]:
-        rows = tablet.rows(at)
-        moment = rows.now() if at.timestamp is None else min(at.timestamp, rows.now())
+        rows, moment = tablet.rows(at)
         snapshot, view = rows.read_point(lambda: Snapshot(moment))
         if view.schema_version > self.layout.schema_version:
             kept = {column.id for column in view.schema}
@@ -213,7 +216,7 @@ def missing_text(name: str, missing: Sequence[Part]) -> str:
 
 def _advice(missing: Sequence[Part]) -> str:
     whose = "a master" if all(part.is_uncovered_range for part in missing) else "the other tablet servers"
-    return f"add the directories of {whose}, or read what is there with --allow_missing (allow_missing=True)"
+    return f"add the directories of {whose}, {OR_ALLOW_MISSING}"
 
 
 def _listed(parts: Sequence[Part]) -> str:

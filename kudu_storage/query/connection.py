@@ -4,7 +4,7 @@ DuckDB cannot ask Python for a table that it does not know, and its connection c
 looks at each statement first, and makes a temporary view of each table that the statement may read.
 
 V1  A statement sees the tables and columns that exist when it is given to the connection.
-V2  All tables of a query are read at one snapshot, and each query has a new one unless the connection has a time.
+V2  All tables of a query are read at one snapshot, and so are all queries of a transaction, from the first on.
 V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
 V4  A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
 """
@@ -210,8 +210,12 @@ class SqlConnection:
         return self
 
     def begin(self) -> Self:
-        """Begin DuckDB's transaction, which covers temporary tables and views."""
+        """Begin a transaction, whose queries read one snapshot. It can write only to DuckDB's own tables."""
         return self.execute("BEGIN")
+
+    def commit(self) -> Self:
+        """Commit the transaction, if there is one."""
+        return self.execute("COMMIT") if self._snapshots.is_in_transaction else self
 
     def rollback(self) -> Self:
         """Roll back DuckDB's transaction, which covers temporary tables and views."""
@@ -367,7 +371,6 @@ class SqlConnection:
         calls = {name for statement in script for name in statement.calls}
         failures = self._update_views(self._names.resolve(names, tables, calls), tables)
         self._order_if_needed(script)
-        self._planner.uses_transactions |= Kind.BEGIN in kinds
         for key in failures.keys() & map(fold, names):
             if "." in key:      # DuckDB would take the name for that of a file
                 raise failures[key]
@@ -382,9 +385,14 @@ class SqlConnection:
             lines = missing[0].splitlines()[0], _suggestion(key, tables), str(error)[missing.end():]
             error.args = ("\n".join(lines).rstrip(),)
             raise
-        finally:
-            if Kind.ROLLBACK in kinds:      # it may have undone changes of views
-                self._views.update(dict.fromkeys(self._views))
+        except import_duckdb().TransactionException:
+            if Kind.COMMIT in kinds:        # DuckDB has rolled it back.
+                self._end_transaction()
+            raise
+        if Kind.BEGIN in kinds:
+            self._snapshots.set_transaction(is_open=True)
+        elif kinds & {Kind.COMMIT, Kind.ROLLBACK}:
+            self._end_transaction()
         self._is_default_own = scope.is_default_own
         for write in writes:
             if write.verb == "create":
@@ -392,6 +400,10 @@ class SqlConnection:
             elif write.verb == "drop":
                 self._shadowed.discard(fold(write.target[-1]))
         return result
+
+    def _end_transaction(self) -> None:
+        self._snapshots.set_transaction(is_open=False)
+        self._views.update(dict.fromkeys(self._views))      # It may have undone changes of views, also at COMMIT.
 
     # -- views ---------------------------------------------------------------------------------------------------------
     def _update_views(self, wanted: Mapping[str, str | InvalidArgument],

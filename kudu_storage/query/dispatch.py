@@ -24,6 +24,7 @@ from kudu_storage.query.single_run import names_pipe
 from kudu_storage.query.source import WritableCatalog
 from kudu_storage.query.sql_text import Kind, Script, SqlStatement, fold, literal, quote, script_of
 from kudu_storage.query.sql_text.columns import description_of
+from kudu_storage.query.sql_text.script import TRANSACTION_KINDS
 from kudu_storage.query.writes import OWN_SCHEMAS
 from kudu_storage.schema.schema import Schema
 
@@ -60,10 +61,13 @@ class Dispatcher:
         if not is_many and has_nanoseconds(values) and script.statements and script.statements[-1].kind is Kind.QUERY:
             script = self._with_exact_times(script, values)
         if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) for one in script) and not (
-                len(script.statements) > 1 and not is_many and names_pipe(script.statements[-1], values)):
+                len(script.statements) > 1 and not is_many and (
+                    names_pipe(script.statements[-1], values) or any(one.kind in TRANSACTION_KINDS for one in script))):
             return finish(Remainder(script, values))
         *earlier, last = script
-        if earlier:     # DuckDB refuses this if rows of execute() are unread, which the script would discard
+        # DuckDB refuses this if rows of execute() are unread, which the script would discard. So does a failed
+        # transaction.
+        if earlier and earlier[0].kind not in TRANSACTION_KINDS:
             self._query("SELECT 1")
         done_count = 0
         try:
@@ -199,9 +203,7 @@ class Dispatcher:
             "memory" in qualifiers or (database, schema) == ("memory", "main"))
 
     def _refuse_transaction(self) -> None:
-        """Outside of a transaction, each query has an ID of its own (D2)."""
-        query = "SELECT txid_current()"
-        if self._connection._planner.uses_transactions and self._query(query) == self._query(query):
+        if self._connection._snapshots.is_in_transaction:       # D2
             raise Unsupported("Kudu's tables cannot be written within a transaction: ROLLBACK would not undo it",
                               advice="COMMIT or ROLLBACK first")
 

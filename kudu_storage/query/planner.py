@@ -4,7 +4,7 @@ P1  A need belongs to one use of a table in the query's text. So a query gets no
     anything else that may read tables or replace a built-in function. query/snapshots.B4 guards against others.
 P2  Needs assume DuckDB's own dialect, sort order and collation. A query gets none while its connection has others.
 P3  A scan compares strings by their bytes. So the keys of a join are used only if their bound type has no collation.
-P4  A key query that fails must leave no trace. It would abort a transaction, so a connection that uses them runs none.
+P4  A key query that fails must leave no trace. It would abort a transaction, so none runs within one.
 """
 from __future__ import annotations
 
@@ -153,7 +153,6 @@ class Planner:
                  local_names: Collection[str]) -> None:
         self._connection, self._definitions, self._snapshots = connection, definitions, snapshots
         self._local_names = local_names
-        self.uses_transactions = False      # A key query that fails would abort a transaction (P4).
 
     def prepare(self, text: str, values: object, tables: Mapping[str, Source]) -> None:
         """Tell the scans of the query that runs next what it needs. `tables` is by folded name."""
@@ -196,7 +195,7 @@ class Planner:
     def _needs(self, query: Query, text: str, values: object, tables: Mapping[str, Source]) -> dict[str, NeededRows]:
         parameters = _by_name(values)
         needs = needed_rows(query, tables, parameters)
-        key_queries = [] if self.uses_transactions else list(islice(
+        key_queries = [] if self._snapshots.is_in_transaction else list(islice(
             filter(_is_worthwhile, JoinKeys(query, tables, self._local_names)), _KEY_QUERIES_MAX))
         if not (needs or key_queries) or not self._has_assumed_settings():
             return {}

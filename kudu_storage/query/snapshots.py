@@ -16,7 +16,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any
 
-from kudu_storage.query.source import NeededRows, ReadPoint
+from kudu_storage.common import hybrid_time
+from kudu_storage.query.source import Moment, NeededRows, ReadPoint
 
 
 @dataclass(slots=True)
@@ -29,7 +30,7 @@ class _Call:
 
 
 class Snapshots:
-    """The snapshots of queries that run one at a time: a new one for each, or `timestamp`."""
+    """The snapshots of queries that run one at a time: a new one for each or for a transaction, or `timestamp`."""
 
     def __init__(self, timestamp: int | None) -> None:
         self.restart(timestamp)
@@ -37,12 +38,21 @@ class Snapshots:
     def restart(self, timestamp: int | None) -> None:
         """Forget all earlier queries."""
         self._timestamp = timestamp
+        self._transaction: Moment | None = None
         self.ordered: set[str] = set()      # see ReadPoint
         self._current = self._new()
         self._call: _Call | None = None
 
     def _new(self) -> ReadPoint:
-        return ReadPoint(self._timestamp, self.ordered)
+        return ReadPoint(self._timestamp, self.ordered, self._transaction)
+
+    @property
+    def is_in_transaction(self) -> bool:
+        return self._transaction is not None
+
+    def set_transaction(self, *, is_open: bool) -> None:
+        """Record that DuckDB's transaction has begun or ended."""
+        self._transaction = Moment(self._timestamp, hybrid_time.now()) if is_open else None
 
     @property
     def is_in_call(self) -> bool:

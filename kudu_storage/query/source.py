@@ -1,7 +1,7 @@
 """The scan interface between query engines and whatever holds rows: a cluster's table, a tablet, a server's files.
 
 Q1  A scan returns exactly the rows that satisfy all of its predicates. NULL and NaN satisfy no comparison.
-Q2  All scans that are given the same ReadPoint read the same snapshot.
+Q2  All scans that are given the same Moment read the same snapshot.
 Q3  A scan may be started in one thread and continued in others, one at a time. Dropping it releases what it holds.
 Q4  Rows come in any order, unless the ReadPoint lists the table as ordered. Then they come tablet by tablet in key
     order, which depends neither on the projection, nor on the replica, nor on flushes and compactions.
@@ -47,14 +47,32 @@ class NeededRows:
     unproven: set[str] = field(default_factory=set)
 
 
-class ReadPoint:
-    """The snapshot of one query. Unless it is given, the first scan chooses it while holding `lock`."""
+class Moment:
+    """The time of a snapshot. Unless it is given, the first scan chooses it while holding `lock`."""
 
-    def __init__(self, timestamp: int | None = None, ordered: Collection[str] = ()) -> None:
+    def __init__(self, timestamp: int | None = None, began: int | None = None) -> None:
         self.timestamp = timestamp      # a hybrid time
+        self.began = began              # the hybrid time of a transaction's BEGIN, for a source that has no server
+        self.lock = StepLock("the choice of a query's snapshot", held_long=True)
+
+
+class ReadPoint:
+    """What one query reads. The queries of a transaction share a Moment."""
+
+    def __init__(self, timestamp: int | None = None, ordered: Collection[str] = (),
+                 shared: Moment | None = None) -> None:
+        self.moment = shared or Moment(timestamp)
         self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
         self.needs: dict[str, NeededRows] = {}      # by table ID; a table without an entry is needed whole
-        self.lock = StepLock("the choice of a query's snapshot", held_long=True)
+        self.lock = self.moment.lock
+
+    @property
+    def timestamp(self) -> int | None:
+        return self.moment.timestamp
+
+    @timestamp.setter
+    def timestamp(self, chosen: int | None) -> None:
+        self.moment.timestamp = chosen
 
     def __reduce__(self) -> tuple[type[ReadPoint], tuple[int | None]]:
         return ReadPoint, (self.timestamp,)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kudu_storage.errors import InvalidArgument, NoSuchBlock, NotFound, ViewOutdated
+from kudu_storage.errors import InvalidArgument, MissingOperations, NoSuchBlock, NotFound, ViewOutdated
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.files.layout import TabletFiles, find_tablets
 from kudu_storage.replay.completeness import check_completeness
@@ -130,6 +130,17 @@ class ReplayOptions:
             return self
         return replace(self, continuation=archive.continuing(files.log_dir or files.wal_dir, until=self.at,
                                                              server_uuid=load_metadata(files).uuid))
+
+    def doubt_about(self, report: ReplayReport) -> MissingOperations | None:
+        """Return the error for rows that may lack acknowledged writes, unless these options accept that."""
+        if report.omits_pending and not self.exclude_pending:
+            return MissingOperations(
+                f"tablet {report.tablet_id}: the rows omit pending operations, which may have been acknowledged",
+                advice="kudu-storage replay with --include-pending or --exclude-pending")
+        if report.ends_before_at and not self.allow_short_log:
+            return MissingOperations(f"tablet {report.tablet_id}: {report.time_note()}",
+                                     advice="kudu-storage replay with --allow-short-log, if no segment is missing")
+        return None
 
     def archive_problems(self, clean_timestamp: int) -> list[Problem]:
         """Return the problem that ends the continuation, unless all operations before `at` precede it.

@@ -26,6 +26,7 @@ _Path = str | os.PathLike[str]
 def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int | datetime | None = None,
             key: bytes | None = None, old_keys: Sequence[bytes] = (), allow_short_log: bool = False,
             tablet_id: str | None = None, table_name: str | None = None, new_identity: bool = False,
+            include_pending: bool = False, exclude_pending: bool = False,
             fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
             progress: Callable[[RebuildProgress], None] | None = None, branch: str | Sequence[str] | None = None,
             surviving: _Path | None = None) -> list[RebuildResult]:
@@ -46,6 +47,8 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
         old_keys: The keys that `key` has replaced, if it was rotated since the backup.
         allow_short_log: Accept a log that ends before `at`, as an idle one does, and an archive whose last
             segment is missing or not closed.
+        include_pending, exclude_pending: Whether a new tablet gets the operations that have no COMMIT. One of them is
+            needed if there are any, unless the replica was the only voter.
         tablet_id: The only tablet to rebuild.
         table_name: A new name for the table.
         new_identity: Give tablets new ids, and make them their own only voters. That is implied by `archive`, `at` and
@@ -82,7 +85,7 @@ def rebuild(source: _Path, out: _Path, *, archive: _Path | None = None, at: int 
     if old_keys and key is None:
         raise InvalidArgument("old_keys requires key, with which the result is encrypted")
     report = progress or (lambda _: None)
-    options = ReplayOptions(timestamp, allow_short_log=allow_short_log,
+    options = ReplayOptions(timestamp, include_pending, exclude_pending, allow_short_log=allow_short_log,
                             progress=lambda done, total, _: report(RebuildProgress("replaying", done, total)))
     provider = provider_of(key)
     rebuilding = Rebuilding(out, options, archive is not None, new_identity=new_identity, table_name=table_name,

@@ -221,6 +221,8 @@ class Rebuilding:
             return self._as_itself(files, result, writing, scratch, consumer_notes)
         found = settled_rows(files, result, read)
         self._require_time(report, files)
+        if options.continuation is None and (doubt := options.doubt_about(report)):
+            raise doubt
         if found.superblock is None and found.rows.extra_config is None and self.default_config is not None:
             found = with_config(found, self.default_config)
         is_named = self.table_name is not None or found.rows.table_name or report.table

@@ -106,6 +106,12 @@ class ReplayReport:
                     f"{time_text(self.origin_timestamp)}")
         return None
 
+    @property
+    def omits_pending(self) -> bool:
+        """Whether the rows lack a pending operation that may be before `at`."""
+        return bool(self.pending) and not self.pending_applied and (
+            self.at is None or self.at > self.clean_timestamp + 1)
+
     def pending_note(self) -> str | None:
         """Say whether the rows include the pending operations, if there are any."""
         pending = f"{len(self.pending)} pending operation{'' if len(self.pending) == 1 else 's'}"

@@ -15,7 +15,6 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import KuduNotFound, KuduStorageError
 
 pytestmark = pytest.mark.slow
-in_any_time_zone = pytest.mark.filterwarnings("ignore:.* because DDL uses UTC")
 EVERYTHING = """CREATE TABLE t (
   "a ""b" STRING NOT NULL ENCODING PREFIX_ENCODING COMPRESSION LZ4 COMMENT 'it''s; here',
   "partition" TIMESTAMP NOT NULL,
@@ -63,7 +62,6 @@ def definition(client, name):
     return table.client_schema, table.partition_schema, table.comment, table.extra_configs, client.run(partitions())
 
 
-@in_any_time_zone
 def test_each_clause_takes_effect_and_is_shown(client, run):
     assert run(EVERYTHING) == ["Table has been created."]
     assert run("SHOW CREATE TABLE T") == [EVERYTHING]
@@ -137,15 +135,16 @@ def test_tablets_hash_schemas_and_details_are_shown(client, run):
     assert client.sql("SHOW PARTITIONS u").fetchall() == []
 
 
-def test_a_bound_that_is_another_time_in_the_connections_zone_is_warned_of_once(client, run):
+def test_a_bound_that_is_another_time_in_the_connections_zone_is_refused(client, run):
     zone, january = "SET TimeZone = 'Asia/Shanghai'", "PARTITION '2026-01-01' <= VALUES < '2026-02-01'"
-    with pytest.warns(UserWarning, match="means 2026-01-01 00:00:00 UTC .* but 2025-12-31 16:00:00 UTC") as caught:
-        run(f"{zone}; CREATE TABLE t (a TIMESTAMP PRIMARY KEY) PARTITION BY RANGE ({january}); CREATE TABLE u LIKE t; "
-            "ALTER TABLE t ADD RANGE PARTITION '2026-03-01 00:00:00+08' <= VALUES < now() + INTERVAL 99 YEAR")
-    assert [one.filename for one in caught] == [__file__]
+    create = f"CREATE TABLE t (a TIMESTAMP PRIMARY KEY) PARTITION BY RANGE ({january})"
+    with pytest.raises(KuduStorageError, match=r"means 2026-01-01 00:00:00 UTC .* but 2025-12-31 16:00:00 UTC"):
+        run(f"{zone}; {create}")
+    run(f"SET TimeZone = 'UTC'; {create}; {zone}; CREATE TABLE u LIKE t; "
+        "ALTER TABLE t ADD RANGE PARTITION '2026-03-01 00:00:00+08' <= VALUES < now() + INTERVAL 99 YEAR")
     done = run_ours("sql", client.master_addrs[0], "--writable", f"{zone}; ALTER TABLE u DROP RANGE {january}")
-    assert done.returncode == 0 and done.stderr.startswith("Warning: column 'a': '2026-01-01' means")
-    assert run("SHOW RANGE PARTITIONS u") == []
+    assert done.returncode == 1 and "column 'a': '2026-01-01' means" in done.stderr
+    assert len(run("SHOW RANGE PARTITIONS u")) == 1
 
 
 def test_a_table_with_a_non_unique_key_is_copied_by_a_query(client, run):
@@ -156,7 +155,6 @@ def test_a_table_with_a_non_unique_key_is_copied_by_a_query(client, run):
         run("CREATE TABLE v PRIMARY KEY (a) AS SELECT * FROM t")
 
 
-@in_any_time_zone
 def test_a_large_table_gets_all_its_ranges_or_is_not_created(client, run, monkeypatch):
     monkeypatch.setattr(sql_ddl, "_NEW_TABLETS_MAX", 1)
     for old, new in (("2026-02", "2025-02"), ("'60'", "'x'")):

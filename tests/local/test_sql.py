@@ -242,6 +242,19 @@ def test_a_relation_sees_new_rows_in_each_run_unless_it_has_a_time(client: kudu.
 
 
 @pytest.mark.frames
+def test_a_transaction_reads_all_tables_at_one_snapshot(client: kudu.Client, duckdb: Any) -> None:
+    tables = [numbers(client, name, 1) for name in ("debits", "credits")]
+    both = "select count(*) from (from debits union all from credits)"
+    with client.duckdb() as sql:
+        assert sql.begin().execute("from debits").fetchall() == [(1,)]
+        for table in tables:
+            table.insert({"id": 2})
+        assert (sql.execute(both).fetchall(), sql.commit().execute(both).fetchall()) == ([(2,)], [(4,)])
+    for table in tables:
+        client.delete_table(table.name)
+
+
+@pytest.mark.frames
 def test_a_connection_follows_tables_that_are_created_altered_and_dropped(client: kudu.Client, duckdb: Any) -> None:
     with client.duckdb() as sql:
         assert ("items",) in sql.execute("show tables").fetchall()

@@ -58,7 +58,8 @@ class _SqlCommand(FlagCommand):
 @click.option("--at", type=HybridTime(), metavar="TIMESTAMP",
               help="Read the tables as they were at this time, such as 2026-11-23T14:59:24Z, or hybrid time.")
 @click.option("--allow_missing", "--allow-missing", is_flag=True,
-              help="With directories, read the tablets that are there instead of failing if a query needs others.")
+              help="With directories, read what is there instead of failing if tablets or their latest writes may be "
+                   "missing.")
 @with_history_age
 @with_keys
 @with_connection
@@ -168,11 +169,9 @@ class _Warnings(logging.Handler):
 
 @contextlib.contextmanager
 def _warnings_shown() -> Iterator[None]:
-    loggers, handler = [logging.getLogger(f"kudu_storage.{name}") for name in ("directories", "query")], _Warnings()
-    for logger in loggers:
-        logger.addHandler(handler)
+    logger = logging.getLogger("kudu_storage.directories")
+    logger.addHandler(handler := _Warnings())
     try:
         yield
     finally:
-        for logger in loggers:
-            logger.removeHandler(handler)
+        logger.removeHandler(handler)

@@ -5,7 +5,6 @@ import re
 import signal
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final
@@ -110,9 +109,7 @@ class Session:
     def _run_sql(self, text: str, table_rows_max: int | None = None) -> int | None:
         self._has_changed_kudu = False
         script = script_of(text)
-        with warnings.catch_warnings(action="always", category=UserWarning):
-            warnings.showwarning = lambda message, *_, **__: _report(f"Warning: {message}")
-            relation = self._connection.sql(script)
+        relation = self._connection.sql(script)
         if relation is None:
             return None
         last = script.statements[-1]

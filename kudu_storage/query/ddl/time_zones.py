@@ -1,4 +1,4 @@
-"""Warns of a time in DDL that means another instant in the connection's queries.
+"""Refuses a time in DDL that means another instant in the connection's queries.
 
 DDL takes a time without a zone as UTC, so that a script gives a table the same ranges on every machine. DuckDB takes it
 in the connection's TimeZone. A range that is dropped could thus have other rows than a query with its bounds selects.
@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any, Final
 
-from kudu_storage.common.caller_warnings import warn_caller
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl.constants import scratch_connection, value_of
 from kudu_storage.query.ddl.statements import Constant
@@ -22,22 +22,21 @@ _MEANINGS: Final = {"UNIXTIME_MICROS": "timezone('UTC', ({})::TIMESTAMPTZ)::VARC
 
 
 class Evaluator:
-    """Evaluates the constants of one statement, and warns once. That is before the statement has any effect."""
+    """Evaluates the constants of one statement, before it has any effect."""
 
     def __init__(self, time_zone: str = "UTC") -> None:
-        self._time_zone, self._may_warn = time_zone, time_zone not in _UTC_NAMES
+        self._time_zone = time_zone
 
     def value_of(self, column: ColumnSchema, constant: Constant, *, is_default: bool = False) -> Any:
         """Return what constants.value_of() does."""
         value = value_of(column, constant, is_default=is_default)
-        if self._may_warn and (meaning := _MEANINGS.get(column.type.name)) is not None:
+        if self._time_zone not in _UTC_NAMES and (meaning := _MEANINGS.get(column.type.name)) is not None:
             in_ddl, in_queries = self._in_both_zones(meaning.format(constant))
             if in_ddl != in_queries:
-                self._may_warn = False
-                warn_caller(
+                raise InvalidArgument(
                     f"column {column.name!r}: {constant} means {in_ddl} in this statement, because DDL uses UTC, but "
-                    f"{in_queries} in INSERT and WHERE, which use the connection's TimeZone {self._time_zone}; try: a "
-                    "time with its offset, as in '2026-03-14 00:00:00+00', or SET TimeZone = 'UTC'")
+                    f"{in_queries} in INSERT and WHERE, which use the connection's TimeZone {self._time_zone}",
+                    advice="a time with its offset, as in '2026-03-14 00:00:00+00', or SET TimeZone = 'UTC'")
         return value
 
     @cached_property

@@ -40,6 +40,7 @@ class Kind(enum.Enum):
     CALL = enum.auto()              # CALL or PRAGMA, which may be a query or change settings
     USE = enum.auto()
     BEGIN = enum.auto()
+    COMMIT = enum.auto()
     ROLLBACK = enum.auto()
     OTHER = enum.auto()
 
@@ -49,7 +50,8 @@ _KINDS: Final = {
     **dict.fromkeys(("create", "alter", "drop", "comment"), Kind.DEFINITION),
     **dict.fromkeys(("desc", "describe", "show"), Kind.INSPECTION), "copy": Kind.COPY, "set": Kind.SETTING,
     "reset": Kind.SETTING, "call": Kind.CALL, "pragma": Kind.CALL, "use": Kind.USE, "begin": Kind.BEGIN,
-    "start": Kind.BEGIN, "rollback": Kind.ROLLBACK, "abort": Kind.ROLLBACK}
+    "start": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK, "abort": Kind.ROLLBACK}
+TRANSACTION_KINDS: Final = frozenset({Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK})
 # Impala's statements that show a table's definition, up to its name.
 SHOWING_VERBS: Final = ("SHOW CREATE TABLE", "SHOW PARTITIONS", "SHOW RANGE PARTITIONS", "SHOW HASH SCHEMA",
                         "DESCRIBE FORMATTED", "DESCRIBE EXTENDED", "DESC FORMATTED", "DESC EXTENDED")

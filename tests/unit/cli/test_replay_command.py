@@ -117,6 +117,19 @@ def test_without_consensus_metadata_the_report_says_how_to_get_pending_operation
     assert "50 rows" in run(segments, "--include-pending").stdout
 
 
+@pytest.mark.parametrize("output", ["--out", "--rebuild"])
+@pytest.mark.parametrize(("given", "choice"), [
+    ([], "--include-pending"), ([], "--exclude-pending"),
+    (["--include-pending", "--at=2099-01-01T00:00:00Z"], "--allow-short-log")])
+def test_rows_that_may_be_incomplete_are_written_only_after_a_choice(tmp_path: Path, output: str, given: list[str],
+                                                                     choice: str) -> None:
+    segments = shutil.copytree(next((CRASHED / "wals").iterdir()), tmp_path / "segments")
+    refused = run(segments, output, out := tmp_path / "out", *given)
+    assert refused.exit_code == 1 and choice in f"{refused.output}{refused.exception}"
+    assert not (out.is_file() or any(out.glob("*/*")))
+    assert run(segments, output, out, *given, choice).exit_code == 0 and out.exists()
+
+
 def test_at_shows_operations_with_a_lower_timestamp() -> None:
     assert json.loads(run(S01, "--at", "1", "--report", "json").stdout)["rows"] == 0
     assert json.loads(run(S01, "--at", "2099-01-01T00:00:00Z", "--report", "json").stdout)["rows"] == 182

@@ -102,8 +102,11 @@ def test_a_masters_catalog_decides_names_columns_and_tablets(killed):
 
 
 @pytest.mark.real_time
-def test_an_outdated_replica_is_read_with_the_current_columns_and_a_warning(killed, caplog):
-    with Directories(killed / "master-1", killed / "tserver-3") as found:
+def test_an_outdated_replica_is_read_with_the_current_columns_only_if_that_is_allowed(killed, caplog):
+    paths = killed / "master-1", killed / "tserver-3"
+    with Directories(*paths) as found, pytest.raises(NotFound, match=r"no majority.*--allow_missing"):
+        rows_of(found, "renamed")
+    with Directories(*paths, allow_missing=True) as found:
         assert {row[1:] for row in rows_of(found, "renamed")} == {("old", 7)}
     assert "may lack its latest writes" in caplog.text
 
@@ -157,9 +160,13 @@ def copy(killed, tmp_path):
 def test_a_replica_that_cannot_be_read_gives_way_to_the_next(copy, caplog):
     [superblock] = replicas_of(copy / "tserver-1", "plain")
     shutil.rmtree(copy / "tserver-1/wals" / superblock.name)
-    with Directories(copy) as found:
+    with Directories(copy, allow_missing=True) as found:
         assert [row[0] for row in rows_of(found, "plain")][:20] == list(range(20))
-    assert "may be behind one that cannot be read" in caplog.text
+    assert "instead of a replica that cannot be" in caplog.text
+    [superblock] = replicas_of(copy / "tserver-2", "plain")
+    shutil.rmtree(copy / "tserver-2/wals" / superblock.name)
+    with Directories(copy) as found, pytest.raises(NotFound, match="no majority of readable replicas"):
+        rows_of(found, "plain")
 
 
 @pytest.mark.real_time
@@ -169,10 +176,10 @@ def test_a_tablet_is_not_replayed_again_when_another_one_changes(copy):
         os.utime(file, (0, 0))      # a file that was written a moment ago always counts as changed
     with Directories(copy) as found:
         [tablet] = found.open("plain").look_up().tablets
-        before = tablet.rows(ReadPoint())
+        before, _ = tablet.rows(ReadPoint())
         write_superblock(path, read_superblock(path).message)
         [tablet] = found.open("plain").look_up().tablets
-        assert tablet.rows(ReadPoint()) is before
+        assert tablet.rows(ReadPoint())[0] is before
     assert before.closed
 
 
@@ -217,8 +224,11 @@ def test_acknowledged_writes_count_although_no_log_has_their_commit(copy):
         drop_last_commit(root / "wals" / superblock.name)
     with Directories(copy) as found:
         assert len(rows_of(found, "plain")) == 21
-    with Directories(copy / "master-1", copy / "tserver-1") as found:       # one log proves nothing
+    with Directories(copy / "master-1", copy / "tserver-1", allow_missing=True) as found:       # one log proves nothing
         assert len(rows_of(found, "plain")) == 20
+    with Directories(copy / "master-1", copy / "tserver-1", copy / "tserver-3") as found, \
+            pytest.raises(NotFound, match="omits pending operations"):      # nor does a majority that lacks the other
+        rows_of(found, "plain")
 
 
 def test_an_operation_is_committed_once_a_majority_has_it_from_its_own_leader():
@@ -287,7 +297,7 @@ def test_invalid_directories_are_refused(killed, copy, tmp_path):
         Directories(killed, copy)
 
 
-def test_pending_operations_are_read_from_a_sole_voter_and_otherwise_counted(tmp_path, caplog):
+def test_pending_operations_are_read_from_a_sole_voter_and_otherwise_reported(tmp_path, caplog):
     with Tablet.create(tmp_path, schema(), table_name="t") as tablet:
         write(tablet, tablet, [1])
         tablet._backend.sink.commit = lambda message: None      # as when it is killed after the acknowledgement
@@ -298,6 +308,6 @@ def test_pending_operations_are_read_from_a_sole_voter_and_otherwise_counted(tmp
     message = read_consensus_metadata(path).message
     message.committed_config.peers.add(permanent_uuid=b"0" * 32, member_type="VOTER")
     write_consensus_metadata(path, message)
-    with Directories(tmp_path) as found:
+    with Directories(tmp_path, allow_missing=True) as found:
         assert len(rows_of(found, "t")) == 1
-    assert "the rows omit 1 pending operation" in caplog.text and "--include-pending" in caplog.text
+    assert "omits pending operations" in caplog.text

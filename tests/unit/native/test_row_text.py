@@ -188,7 +188,8 @@ def test_csv_strings_read_back_by_the_standard_reader(rows: list[tuple[str, str]
     raw = csv(block, raw_text=True).decode("utf-8")
     assert [tuple(row) for row in csv_module.reader(io.StringIO(raw, newline=""))] == rows
     shown = [tuple(row) for row in csv_module.reader(io.StringIO(csv(block).decode("utf-8"), newline=""))]
-    assert not [cell for row in shown for cell in row if cell.startswith(COMPUTED) and not re.fullmatch(r"[-+][\d.,]+", cell)]
+    assert not [cell for row in shown for cell in row
+                if cell.startswith(COMPUTED) and not re.fullmatch(r"[-+][\d.,]+", cell)]
     assert [tuple(re.sub(APOSTROPHE, "", cell) for cell in row) for row in shown] == rows
 
 

@@ -1,7 +1,6 @@
 """The parser of Impala's DDL, its constants, and its statements on an embedded tablet."""
 import random
 import re
-import warnings
 from collections import Counter
 from contextlib import nullcontext
 
@@ -210,7 +209,7 @@ def test_impalas_other_statements_and_its_databases_are_refused_by_name(tmp_path
 
 @pytest.mark.sampled
 @pytest.mark.frames
-@pytest.mark.parametrize(("zone", "column", "is_warned"), [
+@pytest.mark.parametrize(("zone", "column", "is_refused"), [
     ("Asia/Shanghai", "TIMESTAMP DEFAULT '2026-02-01'", True),
     ("Asia/Shanghai", "TIMESTAMP DEFAULT CAST('2026-01-31' AS TIMESTAMP) + INTERVAL 1 DAY", True),
     ("Asia/Shanghai", "DATE DEFAULT TIMESTAMPTZ '2026-01-31 20:00:00+00'::DATE", True),
@@ -219,9 +218,8 @@ def test_impalas_other_statements_and_its_databases_are_refused_by_name(tmp_path
     ("Asia/Shanghai", "DATE DEFAULT '2026-02-01'", False),
     ("Europe/London", "TIMESTAMP DEFAULT '2026-02-01'", False),
     ("Europe/London", "TIMESTAMP DEFAULT '2026-07-01'", True)])
-def test_a_time_that_queries_read_differently_is_warned_of_before_it_takes_effect(tablet, zone, column, is_warned):
+def test_a_time_that_queries_read_differently_is_refused_before_it_takes_effect(tablet, zone, column, is_refused):
     script = f"SET TimeZone = '{zone}'; ALTER TABLE t ADD COLUMN c {column}"
-    with warnings.catch_warnings(action="error"), \
-            pytest.raises(UserWarning, match=f"column 'c'.*{zone}") if is_warned else nullcontext():
+    with pytest.raises(InvalidArgument, match=f"column 'c'.*{zone}") if is_refused else nullcontext():
         tablet.sql(script, writable=True)
-    assert ("c" in tablet.schema.names) != is_warned
+    assert ("c" in tablet.schema.names) != is_refused

@@ -81,6 +81,36 @@ def test_each_run_reads_a_new_snapshot(sql, scans):
         assert run() == [(batch, batch)]
 
 
+@pytest.mark.parametrize("end", ["commit", "end", "rollback", "abort", None])
+def test_the_queries_of_a_transaction_read_one_snapshot(sql, scans, end):
+    query = "select distinct batch from t"
+    relation = sql.sql(query)
+    for begin in ("begin", f"{query}; start transaction"):
+        assert sql.execute(f"{begin}; {query}").fetchall() == (first := [(len(scans) - 1,)])
+        assert relation.fetchall() == sql.execute(f"{query} where id = 1 limit 1").fetchall() == first
+        sql.execute(end) if end else sql.commit()
+        assert relation.fetchall() == [(len(scans) - 1,)] != first
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_a_transaction_that_has_failed_ends(duckdb, sql, scans, end):
+    sql.execute("begin; create temp table first as from t")
+    with pytest.raises(duckdb.Error, match="stop"):
+        sql.execute("select error('stop')")
+    assert sql.execute(f"{end}; select distinct batch from t").fetchall() == [(1,)]
+
+
+def test_a_transaction_reads_the_directories_of_running_tablets_at_one_time(duckdb, tablet, tmp_path_factory):
+    with Tablet.create(tmp_path_factory.mktemp("u"), tablet.schema, table_name="u") as other, \
+            Directories(tablet.path, other.path) as directories, directories.duckdb() as sql:
+        other.insert_arrow(rows(KEYS))
+        assert sql.begin().execute("select max(batch) from t").fetchall() == [(0,)]
+        for one in (tablet, other):
+            one.upsert_arrow(rows(KEYS, 1))
+        both = "select max(t.batch), max(u.batch) from t, u"
+        assert (sql.execute(both).fetchall(), sql.commit().execute(both).fetchall()) == ([(0, 0)], [(1, 1)])
+
+
 @pytest.mark.slow
 def test_a_result_that_is_being_fetched_keeps_its_snapshot_while_a_relation_is_made(sql, scans):
     sql.execute("select batch from t, range(200000) union all select batch from t")

@@ -114,7 +114,7 @@ def test_tablets_with_metadata_keep_their_partitions_and_stay_one_table(tmp_path
 
 def test_pending_operations_of_segments_alone_are_named_and_added_on_request(tmp_path: Path) -> None:
     segments = segments_of("s14_replicate_without_commit/crashed", tmp_path)
-    text = run(segments, "--rebuild", tmp_path / "without").output
+    text = run(segments, "--rebuild", tmp_path / "without", "--exclude-pending").output
     assert ": 49 rows" in text and "--include-pending adds them" in text
     assert ": 50 rows" in run(segments, "--rebuild", tmp_path / "with", "--include-pending").output
 
