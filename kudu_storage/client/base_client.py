@@ -25,7 +25,7 @@ from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, Wro
 from kudu_storage.schema.comparison import check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_in
-from kudu_storage.table.evolution import alterations_for, for_a_new_table
+from kudu_storage.table.evolution import alterations_to_open, for_a_new_table
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class BaseClient:
                 raise InvalidArgument(f"a table's property and its value must be strings, not {config!r}: {value!r}")
         if version_column is not None:
             version_column_in(schema, version_column)
-        schema = for_a_cluster(schema)
+        schema = for_a_new_table(for_a_cluster(schema))
         partitions = partitioning.partitions(schema, self.settings.strict_values)
         await self.cluster.catalog.create(name, schema, partitions, self._deadline(),
                                           num_replicas=n_replicas, owner=owner, comment=comment, extra_configs=configs)
@@ -119,14 +119,14 @@ class BaseClient:
         return await self.cluster.open_table(name, self._deadline())
 
     async def _evolve_table(self, name: str, schema: Schema, partitioning: Partitioning, n_replicas: int | None,
-                            version_column: str | None) -> TableInfo:
+                            version_column: str | None, *, evolves: bool = True) -> TableInfo:
         if not isinstance(schema, Schema):
             raise WrongType(f"schema must be the table's schema, not {schema!r:.80}", advice="schema_of(...)")
-        new = for_a_new_table(for_a_cluster(schema))
+        new = for_a_new_table(for_a_cluster(schema), evolves)
         table = await self._open_or_create(name, new, partitioning, n_replicas, version_column)
         check_version_column(table.version_column, version_column, None)
-        return await self.cluster.catalog.alter_as_needed(table, lambda found: alterations_for(found, schema),
-                                                          self._deadline())
+        return await self.cluster.catalog.alter_as_needed(
+            table, lambda found: alterations_to_open(found, schema, evolves), self._deadline())
 
     async def _table_names(self, containing: str | None, *, soft_deleted: bool) -> list[str]:
         found = await self.cluster.catalog.tables(self._deadline(), containing=containing or "",

@@ -190,7 +190,7 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
 
     def _source(self) -> Source:
         is_latest = not self._spec.snapshot or self._has_own_snapshot or self._resumed is not None
-        return Source(self.table.id, tuple(self.table.schema.primary_keys()), is_latest)
+        return Source.of(self.table.id, self.table.schema, is_latest)
 
     def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""

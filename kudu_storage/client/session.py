@@ -259,7 +259,7 @@ class Session:
             raise statuses.cluster_error(statuses.ILLEGAL_STATE, "this operation has already been applied",
                                          advice="create a new operation for each row")
         _require_key(op)
-        if op._changes is not None and op._changes.unchanged is not None:
+        if op._changes is not None and op._changes.is_needless:
             op.is_applied = True
             return
         if self._mode == "sync":

@@ -58,11 +58,12 @@ from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.process.forks import PerProcess, notice_fork
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.alterer import SchemaAlterer, planned
-from kudu_storage.schema.comparison import check_same, wanted_schema
+from kudu_storage.schema.class_schema import ClassSchema
+from kudu_storage.schema.comparison import wanted_schema
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.evolution import Alterations, alterations_for, for_a_new_table
+from kudu_storage.table.evolution import Alterations, alterations_to_open, for_a_new_table
 from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.methods import BlockingTable
@@ -180,7 +181,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         del options["history_seconds"]      # Here it is the setting that the table stores.
         notice_fork()
         wait_for_cancelled_openings(path)
-        check_options(options, schema)
+        check_options(options, schema := for_a_new_table(schema))
         history_seconds = None if history_seconds is None else checked_history_seconds(history_seconds)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         check_not_a_node(roots.wal_root)
@@ -199,7 +200,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
              disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
-             allow_added_columns: bool = False, evolve: bool = False, restore_if_missing: bool = False,
+             evolve: bool = False, restore_if_missing: bool = False,
              key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
              ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
              history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
@@ -216,7 +217,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             path: The WAL root (a server's `--fs_wal_dir`). With `read_only`, it may be a stopped node's directory.
             tablet_id: The tablet to open, if there are several.
             create: A schema with which to create the table if it does not exist. If it exists, it must have these
-                columns, although their encodings and compression may differ.
+                columns, although their encodings and compression may differ. The schema of a class is checked as with
+                `evolve`, but adds no column.
             table_name: The table to open, if there are several.
             fs_data_dirs: The roots of all data directories, as a list or comma-separated. Defaults to `path`.
             fs_metadata_dir: The metadata root. By default it is found as a server finds it, usually at `path`.
@@ -227,8 +229,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             shared: Let any number of processes of this machine open the tablet at once, also across a fork. All of
                 them must pass it, and the same `durability`.
             timeout: With `shared`, the seconds to wait for the process that has the tablet open; None means no limit.
-            allow_added_columns: The table may have more columns than `create`, if they are nullable or have defaults.
-                `evolve` includes this.
             evolve: Treat `create` as today's schema of a program that changes: add the columns that the table lacks,
                 find renamed fields by their aliases, and accept the columns of other releases. A change that cannot
                 work is refused, and nothing is altered. Any number of processes may pass it at once.
@@ -274,21 +274,21 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         options = given_options(locals(), unknown)
         notice_fork()
         wait_for_cancelled_openings(path)
-        check_options(options, None if allow_added_columns or evolve else create)       # They may name other columns.
         schema = wanted_schema(create)
+        is_planned = evolve or isinstance(schema, ClassSchema)      # The table's columns may then have other names.
+        check_options(options, None if is_planned else schema)
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         if not isinstance(read_only, bool):
             raise WrongType(f"read_only must be a bool, not {read_only!r:.80}", advice="True or False")
         check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
-        check_types(allow_added_columns=(allow_added_columns, bool), evolve=(evolve, bool))
-        if (allow_added_columns or evolve) and schema is None:
-            raise InvalidArgument(f"{'evolve' if evolve else 'allow_added_columns'} has no effect without create",
-                                  advice="create=schema")
+        check_types(evolve=(evolve, bool))
+        if evolve and schema is None:
+            raise InvalidArgument("evolve has no effect without create", advice="create=schema")
         check_restoring(restore_if_missing, options.get("archive"))
         if restore_if_missing:
             return open_restored(partial(
                 cls.open, path, tablet_id=tablet_id, create=create, table_name=table_name, disk=disk, shared=shared,
-                timeout=timeout, allow_added_columns=allow_added_columns, evolve=evolve, **options),
+                timeout=timeout, evolve=evolve, **options),
                 roots, options, read_only=read_only, timeout=timeout)
         if not read_only:
             check_not_a_node(roots.wal_root)
@@ -297,11 +297,9 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         with advising(roots, table_name, provider := provider_of(options.get("key"))):
             roots.unlock(provider)
             if not read_only:
-                check_before_opening(roots, tablet_id, table_name, options, schema, allows_added=allow_added_columns,
-                                     evolves=evolve)
-            if (allow_added_columns or evolve) and schema and not read_only:
-                open_changed = _open_evolved if evolve else _open_with_added_columns
-                return open_changed(schema, lambda: find(roots, tablet_id, table_name), partial(
+                check_before_opening(roots, tablet_id, table_name, options, schema, evolves=evolve)
+            if is_planned and schema and not read_only:
+                return _open_as_planned(schema, evolve, lambda: find(roots, tablet_id, table_name), partial(
                     cls.open, path, tablet_id=tablet_id, table_name=table_name, fs_data_dirs=fs_data_dirs,
                     fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, **options))
             if shared:
@@ -820,25 +818,19 @@ def _open_or_create(schema: Schema, find_id: Callable[[], str | None], open_tabl
     return open_tablet(tablet_id=found, table_name=None)
 
 
-def _open_with_added_columns(schema: Schema, find_id: Callable[[], str | None],
-                             open_tablet: partial[Tablet]) -> Tablet:
-    with contextlib.ExitStack() as undo:
-        tablet = undo.enter_context(_open_or_create(schema, find_id, open_tablet))
-        check_same(tablet.schema, schema, tablet.path, allows_added=True)
-        undo.pop_all()
-    return tablet
-
-
-def _open_evolved(schema: Schema, find_id: Callable[[], str | None], open_tablet: partial[Tablet]) -> Tablet:
+def _open_as_planned(schema: Schema, evolves: bool, find_id: Callable[[], str | None],
+                     open_tablet: partial[Tablet]) -> Tablet:
+    new = for_a_new_table(schema, evolves)
     with contextlib.ExitStack() as undo:
         try:
-            tablet = undo.enter_context(_open_or_create(for_a_new_table(schema), find_id, open_tablet))
+            tablet = undo.enter_context(_open_or_create(new, find_id, open_tablet))
         except InvalidArgument:
             if open_tablet.keywords.get("ttl") is None or find_id() is None:
                 raise
-            _open_evolved(schema, find_id, partial(open_tablet, ttl=None)).close()      # It may lack the ttl's column.
-            tablet = undo.enter_context(_open_or_create(schema, find_id, open_tablet))
-        tablet._alter_as_needed(lambda found: alterations_for(found, schema, tablet.path),
+            # The table may lack the ttl's column.
+            _open_as_planned(schema, evolves, find_id, partial(open_tablet, ttl=None)).close()
+            tablet = undo.enter_context(_open_or_create(new, find_id, open_tablet))
+        tablet._alter_as_needed(lambda found: alterations_to_open(found, schema, evolves, tablet.path),
                                 open_tablet.keywords["timeout"])
         undo.pop_all()
     return tablet

@@ -119,8 +119,7 @@ class Transaction(GuardedBlock):
                     given = record(schema) if callable(record) else record
                     record = (operation := WriteOperation(kind, schema, given, expect, self._backend.identity)).values
                     if (changes := operation._changes) is not None:
-                        if operation._is_needless and (row := staging.get(operation._key())):
-                            changes.warn_if_different(row.as_dict())
+                        if operation._is_needless and staging.get(operation._key()):
                             return None
                         self._changes.append(changes)
                 return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))

@@ -2,11 +2,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text, debug_text
-from kudu_storage.schema.class_schema import declared
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _DIFFERENCES_SHOWN = 5
@@ -22,18 +20,11 @@ def wanted_schema(create: object) -> Schema | None:
     return create
 
 
-def check_same(there: Schema, wanted: Schema, path: str | None, *, allows_added: bool = False,
+def check_same(there: Schema, wanted: Schema, path: str | None, *,
                advice: str = "evolve=True, or open() without create and then new_table_alterer(), or another table_name"
                ) -> None:
-    """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ.
-
-    With `allows_added`, the table may have further columns that need no value, after those that are wanted. The default
-    of a field that is stored as JSON may then differ too, because a nested class may have gained a field.
-    """
-    names = list(there.names)
-    while allows_added and wanted.find(names[-1]) is None and _is_optional(there.columns[len(names) - 1]):
-        names.pop()
-    found = list(_differences(there, names, wanted, allows_added))
+    """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ."""
+    found = list(_differences(there, wanted))
     if found:
         shown = "; ".join(found[:_DIFFERENCES_SHOWN])
         more = f"; and {len(found) - _DIFFERENCES_SHOWN} more" if len(found) > _DIFFERENCES_SHOWN else ""
@@ -49,22 +40,17 @@ def check_version_column(stored: str | None, wanted: str | None, path: str | Non
                               advice="open it without that option, and use the alterer's set_version_column()")
 
 
-def _is_optional(column: ColumnSchema) -> bool:
-    return not column.is_key and (column.nullable or column.write_default is not None)
-
-
-def _differences(there: Schema, names: list[str], wanted: Schema, allows_added: bool) -> Iterator[str]:
+def _differences(there: Schema, wanted: Schema) -> Iterator[str]:
+    names = there.names
     for column in wanted:
         place = there.find(column.name)
-        if place is not None and allows_added and (declared(wanted, column.name).holds or "").startswith("JSON"):
-            column = replace(column, write_default=there.columns[place].write_default)
         has = None if place is None else _text(there.columns[place])
         if has is None:
             yield f"it has no column {column.name!r}"
         elif has != _text(column):
             yield f"column {column.name!r} is {has}, not {_text(column)}"
     yield from (f"it has a column {name!r}" for name in names if wanted.find(name) is None)
-    if set(names) == set(wanted.names) and names != list(wanted.names):
+    if set(names) == set(wanted.names) and names != wanted.names:
         yield f"its columns come in the order {', '.join(there.names)}"
 
 

@@ -4,18 +4,37 @@ A comment is the one place that Kudu keeps with a column through renames, backup
 object at its end, after the user's own text:
 
     The shop's number. {"fields": ["phone", "tel"], "holds": "text"}
+
+Release 0.7 reads only that object, which only `evolve` writes. All other facts precede it in an object of their own,
+which that release keeps as the user's text:
+
+    {"enums":{"Role":{"ADMIN":1,"GUEST":2}}} {"fields": ["role"]}
 """
 from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
-_RECORD: Final = rf' ?(\{{"fields": \[{_STRING}(?:, {_STRING})*\](?:, "holds": {_STRING})?\}})\Z'
+_RECORD: Final = re.compile(r'(?s)(.*?)(?: ?(\{"(?:holds":"|enums":\{).*?\}))?'
+                            rf'(?: ?(\{{"fields": \[{_STRING}(?:, {_STRING})*\](?:, "holds": {_STRING})?\}}))?\Z')
+
+type Enums = dict[str, Any]     # see enum_members.py
+
+
+class Member(NamedTuple):
+    """A name within an enum, with its value as JSON has it."""
+
+    enum: str
+    name: str
+    value: Any
+    is_alias: bool
+    is_nested: bool     # in an object, which may have any number of enums
 
 
 class Declaration(NamedTuple):
@@ -26,21 +45,45 @@ class Declaration(NamedTuple):
 
     names: tuple[str, ...] = ()
     holds: str | None = None
-    shadowed_alias: tuple[str, str] | None = None       # see nested_fields.py; it is not recorded
+    enums: Enums | None = None      # of a record
+    members: tuple[Member, ...] = ()                    # of a class
+    shadowed_alias: tuple[str, str] | None = None       # of a class; see nested_fields.py
 
 
 def recorded(column: ColumnSchema) -> Declaration:
     """Return what the column's comment records, which may be nothing."""
-    if (found := re.search(_RECORD, column.comment)) is None:
-        return Declaration()
-    record = json.loads(found[1])
-    return Declaration(tuple(record["fields"]), record.get("holds"))
+    return recorded_in(column.comment)
+
+
+def recorded_in(comment: str) -> Declaration:
+    record = _parts(comment)[1]
+    return Declaration(tuple(record.get("fields", ())), record.get("holds"), record.get("enums"))
+
+
+def without_record(comment: str) -> str:
+    return _parts(comment)[0]
+
+
+@lru_cache(maxsize=1024)
+def _parts(comment: str) -> tuple[str, dict[str, Any]]:
+    """Return the user's own text, and the record."""
+    found = _RECORD.match(comment)
+    assert found is not None
+    fields = json.loads(found[3] or "{}")
+    try:
+        return found[1], json.loads(found[2] or "{}") | fields
+    except ValueError:      # The user's text only looks like a record.
+        return comment[:found.end(2)], fields
 
 
 def comment_with(column: ColumnSchema, declaration: Declaration) -> str:
     """Return the column's comment with this record instead of an earlier one."""
-    record = {"fields": declaration.names} | ({} if declaration.holds is None else {"holds": declaration.holds})
-    return " ".join(filter(None, (re.sub(_RECORD, "", column.comment), json.dumps(record, ensure_ascii=False))))
+    holds = {} if declaration.holds is None else {"holds": declaration.holds}
+    facts = ({} if declaration.names else holds) | ({"enums": declaration.enums} if declaration.enums else {})
+    return " ".join(filter(None, (
+        without_record(column.comment),
+        json.dumps(facts, ensure_ascii=False, separators=(",", ":")) if facts else "",
+        json.dumps({"fields": declaration.names} | holds, ensure_ascii=False) if declaration.names else "")))
 
 
 def position_of_field(schema: Schema, name: str) -> int | None:

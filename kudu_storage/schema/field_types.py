@@ -48,7 +48,8 @@ class FormerName:
 class FieldType(NamedTuple):
     """`parts` are the types of a collection's items, of a dict's keys and values, or of a union's members.
 
-    A value that is secret or serialized has one part, which is the type that is stored.
+    The first part of a value that is secret or serialized is the type that is stored. Of the arguments of any other
+    generic class, only the enums are kept.
     """
 
     form: Form
@@ -137,6 +138,10 @@ def types_within(kinds: abc.Iterable[FieldType]) -> list[FieldType]:
     return found
 
 
+def typed_dict_types(cls: type) -> list[FieldType]:
+    return [_resolved(cls, annotation) for annotation in cls.__annotations__.values()]
+
+
 def validation_paths(info: Any) -> list[list[Any]]:
     """Return the paths at which pydantic looks for a field's value, given its FieldInfo."""
     alias = info.validation_alias
@@ -196,7 +201,7 @@ def _serialized(kind: FieldType, info: Any) -> FieldType:
     stored = {_JSON_TYPES.get(one.get("type")) for one in found.get("anyOf", [found]) if one.get("type") != "null"}
     if len(stored) != 1 or None in stored:
         return kind
-    return kind._replace(form="serialized", parts=(type_of(stored.pop()),))
+    return kind._replace(form="serialized", parts=(type_of(stored.pop()), *kind.parts))
 
 
 def _of_dataclass(cls: type, field: dataclasses.Field[Any]) -> Field:
@@ -240,7 +245,7 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
         return ANY if cls in aliases else type_of(cls.__value__, (*aliases, cls))
     if isinstance(cls, typing.NewType):
         return type_of(cls.__supertype__, aliases)
-    if cls in (Annotated, Final) and arguments:
+    if cls in (Annotated, Final, typing.Required, typing.NotRequired, typing.ReadOnly) and arguments:
         return _constrained(type_of(arguments[0], aliases), arguments[1:])
     if cls is Literal:
         return type_of(reduce(or_, map(type, arguments)))._replace(choices=arguments)
@@ -265,7 +270,8 @@ def type_of(annotation: Any, aliases: tuple[Any, ...] = ()) -> FieldType:
         if cls.__name__ == "NaiveDatetime":
             return FieldType("text", datetime.datetime, constraints=(cls,))
         cls = _VALIDATING.get(cls.__name__, cls)
-    return FieldType(_form_of(cls), cls, is_optional=cls is NoneType)
+    enums = tuple(one for one in parts if one.form == "enum")
+    return FieldType(_form_of(cls), cls, enums, is_optional=cls is NoneType)
 
 
 def _secret_type(cls: type) -> FieldType:

@@ -47,7 +47,6 @@ class RowLayout:
         self.is_validated = is_validated(cls)
         self.positions: dict[str, int] = {}     # of the cells, by the names of their fields
         self.readers: dict[str, Reader] = {}    # of those fields whose cells need a conversion
-        self.unread: list[str] = []             # the fields that get their defaults
         for field in self.fields.values():
             if (name := name_among(field, names)) is not None:
                 require_resolved(field.name, field.type)
@@ -58,21 +57,18 @@ class RowLayout:
                 raise InvalidArgument(f"field {field.name!r} of {cls.__name__} has no default, and the rows have no "
                                       "such column",
                                       advice=f"a class whose required fields are among {', '.join(names)}")
-            else:
-                self.unread.append(field.name)
         # Other releases may have more or fewer fields within these, so their cells need not be what they are read as.
         self.nested = {name: field for name, field in self.fields.items() if name in self.positions
                        and any(kind.form == "object" or kind.is_typed_dict for kind in types_within([field.type]))}
+        # A derived field's value is more than its cell: it is nested, or the table has no column for it.
+        self.derived = {name: field for name, field in self.fields.items()
+                        if name in self.nested or name not in self.positions}
         extra = set()
         if getattr(cls, "model_config", {}).get("extra") == "allow":
             extra = set(names) - {names[position] for position in self.positions.values()}
             self.positions.update((name, position) for position, name in enumerate(names) if name in extra)
         if not self.positions:
             raise InvalidArgument(f"no field of {cls.__name__} is among the columns {', '.join(names)}")
-        # pydantic leaves no trace of an assignment that it validates. A frozen class has none.
-        self.notes_assignments = not cls.model_config.get("validate_assignment") if is_model(cls) \
-            else not hasattr(cls, "__dataclass_params__") or cls.__dataclass_params__.frozen
-        self.watched = [*(() if self.notes_assignments else self.positions), *self.unread]      # see origins.py
         self._is_positional = list(self.positions) == _positional_fields(cls)
         self._construct = _constructor(cls, frozenset(extra))
 
@@ -109,6 +105,11 @@ def layout_of(cls: Any, names: Sequence[str]) -> RowLayout:
 
 
 _layout_of: Final = lru_cache(maxsize=512)(RowLayout)
+
+
+def unread_columns(cls: Any, read: Container[str], stored: Container[str]) -> list[str]:
+    """Return the stored columns of a class's fields that are not among those that are read."""
+    return [name for field in fields_of(cls) if (name := name_among(field, stored)) is not None and name not in read]
 
 
 def name_among(field: Field, names: Container[str]) -> str | None:

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.enum_members import check_members, fields_with_enums
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model, is_validated, types_within
 from kudu_storage.schema.field_values import column_of, serialized, stored_value
 from kudu_storage.schema.nested_fields import remember_other_fields, with_other_fields
-from kudu_storage.schema.object_reading import MISFITS, RowLayout, layout_of
+from kudu_storage.schema.object_reading import MISFITS, RowLayout, layout_of, name_among, unread_columns
 from kudu_storage.schema.origins import CLASSES_WITH_JSON, Source, remember
 from kudu_storage.schema.round_trips import (
     Written,
@@ -26,24 +27,37 @@ if TYPE_CHECKING:
 
 
 def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
-                       source: Source | None) -> list[Object]:
-    """Return an object for each row, which it remembers if it has a source. Raises as `RowLayout.objects()` does."""
+                       source: Source) -> list[Object]:
+    """Return an object for each row, which it remembers. Raises as `RowLayout.objects()` does."""
+    fields_of(cls)      # It refuses what is no class.
+    _check_source(cls, tuple(names), source)
     layout = layout_of(cls, names)
-    objects = layout.objects(rows, () if source is None else source.key)
-    if source is not None:
-        remember(objects, rows, layout, source, partial(_nested_json, layout))
+    objects = layout.objects(rows, source.key)
+    remember(objects, rows, layout, source, partial(_derived_values, layout))
     for name, field in layout.nested.items():
         for made, row in zip(objects, rows, strict=True):
             remember_other_fields(field.type, getattr(made, name, None), row[layout.positions[name]])
     return objects
 
 
-def _nested_json(layout: RowLayout, record: Any) -> dict[str, Any]:
-    texts = dict.fromkeys(layout.nested)
-    for name, field in layout.nested.items():
+def _check_source(cls: Any, names: tuple[str, ...], source: Source) -> None:
+    stored = source.names if source.is_complete else (*names, *(
+        field.name for field in fields_of(cls) if name_among(field, names) is None))
+    if names != stored and (unread := unread_columns(cls, names, stored)):
+        raise InvalidArgument(f"the rows lack {', '.join(map(repr, unread))}, so a {cls.__name__} would have values "
+                              "that are not the stored ones",
+                              advice="read those columns too, or use a class without those fields, or dicts")
+    for field in fields_with_enums(cls):
+        if (name := name_among(field, source.names)) is not None:
+            check_members(cls, field.name, name, source.comments[source.names.index(name)])
+
+
+def _derived_values(layout: RowLayout, record: Any) -> dict[str, Any]:
+    values = dict.fromkeys(layout.derived)
+    for name, field in layout.derived.items():
         with suppress(InvalidArgument):     # Only a write refuses such a value.
-            texts[name] = stored_value(field, getattr(record, name, None), record)
-    return texts
+            values[name] = stored_value(field, getattr(record, name, None), record)
+    return values
 
 
 def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]:
@@ -63,6 +77,9 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
                 values[name] = value
                 if column is not None:
                     written.append((field, column, value))
+    for field in fields_with_enums(type(record)):
+        if (name := column_of(field, schema)) in values and (position := schema.find(name)) is not None:
+            check_members(type(record), field.name, name, schema.columns[position].comment)
     if only is not None and not only:
         return values
     try:

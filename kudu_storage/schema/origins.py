@@ -1,59 +1,60 @@
 """Remembers the row from which an object was read, for as long as the object lives. Opens nothing.
 
-The object stays equal to any other with its values, and pickles as before. A pydantic model carries its origin in its
-set of given fields, which `model_copy()` copies. A dataclass is found through a weak reference, so its copies have no
-origin. Neither have named tuples, nor dataclasses with `slots=True` that lack `weakref_slot=True`.
+The object stays equal to any other with its values. A pydantic model carries its origin in its set of given fields,
+which `model_copy()` copies. A dataclass is found through a weak reference, so its copies have no origin. Neither have
+named tuples, dataclasses with `slots=True` that lack `weakref_slot=True`, or unpickled objects.
 """
 from __future__ import annotations
 
 import weakref
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Mapping
-from itertools import compress, repeat
-from operator import attrgetter, is_
+from collections.abc import Callable, Hashable, Iterable
+from itertools import repeat
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-from kudu_storage.common.caller_warnings import warn_caller
 
 if TYPE_CHECKING:
     from kudu_storage.schema.object_reading import RowLayout
+    from kudu_storage.schema.schema import Schema
 
 
 class Source(NamedTuple):
-    """`table` identifies the table that rows were read from, and `key` names its key columns."""
+    """The table that rows were read from, with the names and comments of all its columns."""
 
-    table: Hashable
+    table: Hashable             # its identity, or None if that is unknown
     key: tuple[str, ...]
-    is_latest: bool = True      # An object from the table's history restores its row.
+    names: tuple[str, ...]
+    comments: tuple[str, ...]
+    is_latest: bool             # An object from the table's history can only restore its row.
+    is_complete: bool = True    # Otherwise only the columns of the rows are known.
+
+    @classmethod
+    def of(cls, table: Hashable, schema: Schema, is_latest: bool = True) -> Source:
+        return cls(table, tuple(schema.primary_keys()), tuple(schema.names),
+                   tuple([column.comment for column in schema.columns]), is_latest)
 
 
 class Receipt:
-    """What each field held when a write took it, and its cell. Unless that is confirmed, the row may lack the cells."""
+    """The cells that a write has taken, by field. Unless it is confirmed, the row may lack them."""
 
-    __slots__ = ("fields", "is_confirmed")
+    __slots__ = ("cells", "is_confirmed")
 
-    def __init__(self, fields: dict[str, tuple[Any, Any]]) -> None:
-        self.fields, self.is_confirmed = fields, False
+    def __init__(self, cells: dict[str, Any]) -> None:
+        self.cells, self.is_confirmed = cells, False
 
 
 class Changes(dict[str, Any]):
     """The values by column name that one write takes from an object that was read. See write_back.py."""
 
     receipt: Receipt | None = None
-    # The cells that the object knows, if its update has nothing to write. Kudu refuses an update without columns, so it
-    # then has all values, and is sent only to fail for a missing row.
-    unchanged: dict[str, Any] | None = None
+    # Kudu refuses an update without columns. So one that has nothing to write has all values, and is sent only to fail
+    # for a missing row.
+    is_needless = False
 
     def confirm(self) -> None:
         """Tell the object that the row has these values."""
         if self.receipt is not None:
             self.receipt.is_confirmed = True
-
-    def warn_if_different(self, row: Mapping[str, Any]) -> None:
-        """Take the row of an unchanged object for which a call writes nothing. The program may mean to restore it."""
-        if any(cell != row[name] and cell == cell for name, cell in (self.unchanged or {}).items() if name in row):
-            warn_caller("the update writes nothing, because the object is unchanged since it was read, although its "
-                        "row has other values; to store values whatever was read, use upsert() or a dict of them")
 
 
 class Origin:
@@ -63,25 +64,16 @@ class Origin:
 
     def __init__(self, reading: tuple[RowLayout, Source], row: tuple[Any, ...]) -> None:
         self.layout, self.source = reading
-        self.row = row          # its cells, what the layout's watched fields held, and the JSON of its nested ones
+        self.row = row          # its cells, and a dict of the values that its derived fields got
         self.receipts: dict[str, Receipt] = {}      # the last one of each field that was assigned or sent since
-
-    def held(self, name: str) -> Any:
-        """Return the value that a watched field got. Of JSON it is the id, since the value may refer to the object."""
-        watched = self.layout.watched
-        return self.row[len(self.layout.names) + watched.index(name)] if name in watched else None
-
-    def json_as_read(self, name: str) -> Any:
-        """Return the JSON text of what the class made of a nested field's cell."""
-        return self.row[-1][name]
 
 
 class _Holder:
     """Most objects are never written, so they get their Origin only on demand."""
 
     __slots__ = ()
-    reading: tuple[RowLayout, Source] | None        # None for a nested object, whose `row` is its stored JSON
-    row: Any
+    reading: tuple[RowLayout, Source] | None
+    row: Any            # Without `reading`, it is a nested object's stored JSON, or None if the row is unknown.
 
     def origin(self) -> Origin | None:
         if self.reading is None:
@@ -114,7 +106,8 @@ class _GivenFields(set[str], _Holder):
         return copied
 
     def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        return set, (list(self),)
+        """A plain set would pass for that of a new model, whose update writes all the fields that it was given."""
+        return _GivenFields, (list(self),), (None, {"reading": None, "row": None})
 
     def __repr__(self) -> str:
         return repr(set(self))
@@ -128,32 +121,19 @@ class _Reference(weakref.ref[Any], _Holder):
 _UNSENT: Final = Receipt({})
 _FIELDS_SET: Final = "__pydantic_fields_set__"
 _REFERENCES: Final[set[_Reference]] = set()     # Each removes itself when its object ends.
-# By table and class, the fields that a scan of some columns has left at their defaults.
-UNREAD_FIELDS: Final[dict[tuple[Hashable, type], set[str]]] = {}
 CLASSES_WITH_JSON: Final[set[type]] = set()     # Only objects of these classes can have been given their stored JSON.
 
 
 def remember(objects: list[Any], rows: Iterable[tuple[Any, ...]], layout: RowLayout, source: Source,
-             nested_json: Callable[[Any], dict[str, Any]]) -> None:
-    """Give each object its row. Only nested fields run Python code for each of them, which is `nested_json`."""
-    cls, is_model = layout.cls, hasattr(layout.cls, _FIELDS_SET)
-    if layout.unread and not is_model:
-        UNREAD_FIELDS.setdefault((source.table, cls), set()).update(layout.unread)
-    if not (holders := _new_holders(cls, objects)):
+             derived_values: Callable[[Any], dict[str, Any]]) -> None:
+    """Give each object its row. Only derived fields run Python code for each of them, which is `derived_values`."""
+    if not (holders := _new_holders(layout.cls, objects)):
         return
-    if layout.watched:
-        json_names = {field.name for field in layout.fields.values() if field.type.is_json}
-        held = (map(id, _values(objects, name)) if name in json_names else _values(objects, name)
-                for name in layout.watched)
-        rows = map(tuple.__add__, rows, zip(*held, strict=True), strict=True)
-    if layout.nested:
-        rows = map(tuple.__add__, rows, zip(map(nested_json, objects)), strict=True)
-    _run(map(setattr, holders, repeat("reading"), repeat((layout, source))))
-    _run(map(setattr, holders, repeat("row"), rows))
-    # A dataclass finds a constant default in its class too. So an instance has it again only if it is assigned.
-    for name in layout.unread if cls.__dictoffset__ and not is_model and not layout.notes_assignments else ():
-        with_default = compress(objects, map(is_, _values(objects, name), repeat(getattr(cls, name, ...))))
-        _run(map(dict.pop, map(attrgetter("__dict__"), with_default), repeat(name), repeat(None)))
+    if layout.derived:
+        rows = map(tuple.__add__, rows, zip(map(derived_values, objects)), strict=True)
+    reading = None if source.table is None else (layout, source)
+    _run(map(setattr, holders, repeat("reading"), repeat(reading)))
+    _run(map(setattr, holders, repeat("row"), repeat(None) if reading is None else rows))
 
 
 def remember_json(nested: Any, stored: dict[str, Any]) -> None:
@@ -174,10 +154,6 @@ def _new_holders(cls: type, objects: list[Any]) -> list[Any]:
     return holders
 
 
-def _values(objects: list[Any], name: str) -> Iterable[Any]:
-    return map(getattr, objects, repeat(name), repeat(None))
-
-
 def _run(calls: Iterable[Any]) -> None:
     deque(calls, maxlen=0)
 
@@ -192,6 +168,11 @@ def _holder_of(record: object) -> _Holder | None:
 def origin_of(record: object) -> Origin | None:
     origin = None if (holder := _holder_of(record)) is None else holder.origin()
     return origin if origin is not None and origin.layout.cls is type(record) else None
+
+
+def is_new_model(record: object) -> bool:
+    """Whether it is a model that the program has built, so that it knows which fields it was given."""
+    return hasattr(record, _FIELDS_SET) and _holder_of(record) is None
 
 
 def json_of(nested: object) -> dict[str, Any] | None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.schema.origins import UNREAD_FIELDS, origin_of
+from kudu_storage.schema.origins import is_new_model, origin_of
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -47,16 +47,21 @@ def is_object(record: object) -> bool:
 
 
 def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: object = None) -> Any:
-    """Return the record for a write to this table: its Changes if it is an object that was read, or else itself."""
+    """Return the record for a write to this table: its Changes if it is an object that was read, or else itself.
+
+    Raises InvalidArgument for the update of an object whose changes are unknown.
+    """
     if type(record) in (dict, tuple, list) or (verb := kind._name_.removesuffix("_IGNORE")) == "DELETE":
         return record
-    if (origin := origin_of(record)) is None:
-        if verb != "INSERT" and (table, type(record)) in UNREAD_FIELDS:
-            _write_back().warn_of_unread_fields(record, verb, table)
-        return record
-    if origin.source.table != table and not origin.layout.unread:
-        return record
-    return _write_back().changes_of(record, origin, kind, schema, table, expect)
+    if (origin := origin_of(record)) is not None and origin.source.table == table and origin.source.is_latest \
+            and (changes := _write_back().changes_of(record, origin, kind, schema, expect)) is not None:
+        return changes
+    if verb == "UPDATE" and (is_object(record) or hasattr(record, "_fields")) and not is_new_model(record):
+        raise InvalidArgument(
+            f"the changes of this {type(record).__name__} are unknown, because it is new or a copy, or cannot remember "
+            "its row; an update of all its fields would undo the changes of other writers",
+            advice="update() with a dict of the key and the changed values, or upsert() to replace the row")
+    return record
 
 
 @cache

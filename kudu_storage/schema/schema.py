@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
 from kudu_storage.errors import BadFormat, InvalidArgument, Unsupported
 from kudu_storage.schema import types
+from kudu_storage.schema.declarations import without_record
 from kudu_storage.schema.types import ColumnType
 
 if TYPE_CHECKING:
@@ -192,8 +193,9 @@ class Schema:
         return ColumnView(self.columns[i])
 
     def equals(self, other: Schema) -> bool:
-        """Return whether both schemas have the same columns, ignoring column IDs."""
-        return [replace(c, id=None) for c in self.columns] == [replace(c, id=None) for c in other.columns]
+        """Return whether both schemas have the same columns, ignoring column IDs and what a class has recorded."""
+        own, others = ([replace(c, id=None, comment=without_record(c.comment)) for c in one] for one in (self, other))
+        return own == others
 
     def primary_key_indices(self) -> list[int]:
         """Return the positions of the primary key columns."""

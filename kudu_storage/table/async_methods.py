@@ -39,6 +39,7 @@ from kudu_storage.table.result import (
     DtypeBackend,
     Row,
     ScanResult,
+    include_columns_of,
     object_of,
     objects_of,
     pandas_frame,
@@ -153,14 +154,18 @@ class AsyncScanReads:
         return await self._read_all(self._batches(lambda block: rows_of(block, self._source())), iter)
 
     async def to_objects[Object](self, cls: type[Object]) -> list[Object]:
-        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name.
+
+        The class's columns are added to the scanner's projection.
+        """
+        include_columns_of(cls, self)
         objects: list[Object] = []
-        pacer, result = Pacer(), await self.to_arrow()
+        pacer, result, source = Pacer(), await self.to_arrow(), self._source()
         with self._position_held():
             for block in result.blocks:
                 rows = block.to_tuples()
                 for first in range(0, len(rows), _OBJECTS_AT_ONCE):
-                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE], result._source)
+                    objects += objects_of(cls, block.schema.names, rows[first:first + _OBJECTS_AT_ONCE], source)
                     if pacer.is_due():
                         await pacer.pause()
         return objects

@@ -2,17 +2,20 @@
 from __future__ import annotations
 
 import datetime
+import re
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final
+from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.declarations import Declaration
+from kudu_storage.schema.enum_members import members_within
 from kudu_storage.schema.field_types import FieldType, field_infos, fields_of, is_validated, validation_paths
 from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
 from kudu_storage.schema.nested_fields import shadowed_alias
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.evolution import ANOTHER_FIELD
+from kudu_storage.table.evolution import type_text
 
 # A subclass comes before its base.
 _TYPES: Final = {bool: "bool", int: "int64", float: "double", str: "string", bytes: "binary",
@@ -20,9 +23,9 @@ _TYPES: Final = {bool: "bool", int: "int64", float: "double", str: "string", byt
 _DECIMAL_DEFAULTS: Final = {"max_digits": 38, "decimal_places": 9}
 
 
-def columns_of(cls: type, types: Mapping[str, str], existing: Schema) -> tuple[dict[str, str], dict[str, Any]]:
-    """Return the types, as schema_of() takes them, and the defaults of the fields that `existing` has no column for."""
-    fields = {field.name: field for field in fields_of(cls) if existing.find(column_of(field, existing)) is None}
+def columns_of(cls: type, types: Mapping[str, str]) -> tuple[dict[str, str], dict[str, Any]]:
+    """Return the types of the fields, as schema_of() takes them, and their defaults."""
+    fields = {field.name: field for field in fields_of(cls)}
     if unknown := types.keys() - fields.keys():
         raise InvalidArgument(f"{cls.__name__} has no field {min(unknown)!r}", advice=f"one of {', '.join(fields)}")
     columns = {}
@@ -36,14 +39,20 @@ def columns_of(cls: type, types: Mapping[str, str], existing: Schema) -> tuple[d
     return columns, {name: stored_value(field, field.default) for name, field in fields.items()}
 
 
-def check_defaults_of_none(cls: type, existing: Schema) -> None:
-    """Raise InvalidArgument if a field is None by default, although its column is not nullable."""
+def stored_types(cls: type, table: Schema) -> dict[str, str]:
+    """Return the types of the table's columns that suit their fields, since an annotation fits several."""
+    types = {}
     for field in fields_of(cls):
-        if field.type.form != "any" and field.type.is_optional and not field.is_required and field.default is None:
-            position = existing.find(name := column_of(field, existing))
-            if position is not None and not (existing.columns[position].nullable or existing.columns[position].is_key):
-                raise InvalidArgument(f"field {field.name!r} is None by default, but column {name!r} is not nullable",
-                                      advice=f"keep field {field.name!r} as it was, {ANOTHER_FIELD}")
+        if (position := table.find(column_of(field, table))) is not None:
+            own, stored = _column_type(field.type), type_text(table.columns[position])
+            if own is None or _family(own) == _family(stored) or (field.type.cls is UUID and stored == "binary"):
+                types[field.name] = stored
+    return types
+
+
+def _family(text: str) -> str:
+    name = re.split(r"[\d(]", text)[0]
+    return {"float": "double", "varchar": "string", "unixtime_micros": "timestamp"}.get(name, name)
 
 
 def declarations_of(cls: type) -> dict[str, Declaration]:
@@ -54,7 +63,8 @@ def declarations_of(cls: type) -> dict[str, Declaration]:
         # Unlike the field's aliases, these include the names of other fields.
         choices = [path[0] for path in validation_paths(infos[field.name]) if len(path) == 1] if infos else []
         declarations[field.name] = Declaration(tuple(dict.fromkeys((field.name, *field.aliases, *choices))),
-                                               _holds(field.type), shadowed_alias(field.type))
+                                               _holds(field.type), members=members_within(field.type),
+                                               shadowed_alias=shadowed_alias(field.type))
     return declarations
 
 

@@ -9,6 +9,9 @@ E3  A column records all names of its field (schema/declarations.py). A release 
     one of these names is refused, because the field's values are in the recorded one. Only a class that also has a
     field for that column can give the name to a new field.
 E4  A column that the schema lacks is left alone, if a row can be inserted without it.
+
+The schema of a class is checked by these rules whenever it opens a table. Without `evolve` no column or default is
+added, and a field's names are recorded only if it was renamed.
 """
 from __future__ import annotations
 
@@ -19,7 +22,9 @@ from typing import Final, NamedTuple
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.class_schema import ClassSchema, declared
-from kudu_storage.schema.declarations import Declaration, comment_with, recorded
+from kudu_storage.schema.comparison import check_same
+from kudu_storage.schema.declarations import Declaration, Enums, comment_with, recorded
+from kudu_storage.schema.enum_members import with_members
 from kudu_storage.schema.rules import COMMENT_BYTES_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -38,20 +43,35 @@ class Alterations(NamedTuple):
         return not self.added and not self.changed
 
 
-def alterations_for(table: Schema, wanted: Schema, path: str | None = None) -> Alterations:
+def alterations_to_open(table: Schema, wanted: Schema, evolves: bool, path: str | None = None) -> Alterations:
+    """Return what the table needs if it is opened with the wanted schema. Raises InvalidArgument."""
+    if not evolves and not isinstance(wanted, ClassSchema):
+        check_same(table, wanted, path)
+        return Alterations()
+    needed = alterations_for(table, wanted, evolves, path)
+    if needed.added and not evolves:
+        raise InvalidArgument("the table already exists with a different schema: it has no column "
+                              + ", ".join(repr(column.name) for column in needed.added), path=path,
+                              advice="evolve=True, which adds the columns of new fields")
+    return needed
+
+
+def alterations_for(table: Schema, wanted: Schema, evolves: bool, path: str | None = None) -> Alterations:
     """Return what the table needs for the wanted schema. Raises InvalidArgument with the column and the steps."""
     try:
-        _check_nested_aliases(wanted)
+        if evolves:
+            _check_nested_aliases(wanted)
         matches = dict(_matches(table, wanted))
         _check_key(table, wanted, matches)
         added, changed = [], []
         for column in wanted:
             if (found := matches.get(column.name)) is None:
-                added.append(_with_record(addable(column), wanted, column.name))
+                added.append(_with_record(addable(column), wanted, column.name, evolves))
                 continue
             _check_values(found, column, wanted)
-            default = column.write_default if found.write_default is None else found.write_default
-            if (altered := replace(_with_record(found, wanted, column.name), write_default=default)) != found:
+            default = column.write_default if evolves and found.write_default is None else found.write_default
+            altered = replace(_with_record(found, wanted, column.name, evolves), write_default=default)
+            if altered != found:
                 changed.append(altered)
         others = [column for column in table if column not in matches.values()]
         for column in others:
@@ -62,13 +82,17 @@ def alterations_for(table: Schema, wanted: Schema, path: str | None = None) -> A
     return Alterations(tuple(added), tuple(changed), tuple(_possible_renames(added, others)))
 
 
-def for_a_new_table(wanted: Schema) -> Schema:
+def for_a_new_table(wanted: Schema, evolves: bool = False) -> Schema:
     """Return the schema to create a table with, which then needs no alterations. Raises InvalidArgument."""
-    _check_nested_aliases(wanted)
-    return Schema(tuple(_with_record(column, wanted, column.name) for column in wanted))
+    if evolves:
+        _check_nested_aliases(wanted)
+    elif not isinstance(wanted, ClassSchema):
+        return wanted
+    return Schema(tuple(_with_record(column, wanted, column.name, evolves) for column in wanted))
 
 
 def _check_nested_aliases(wanted: Schema) -> None:
+    """Only a table that evolves stores a nested field under two names (schema/nested_fields.py)."""
     for name in wanted.names:
         if (shadowed := declared(wanted, name).shadowed_alias) is not None:
             field, alias = shadowed
@@ -139,9 +163,9 @@ def _check_values(found: ColumnSchema, column: ColumnSchema, wanted: Schema) -> 
     held, holds = recorded(found).holds, declared(wanted, column.name).holds
     if held and holds and any(map(str.__ne__, held.split(), holds.split(), strict=False)):
         raise InvalidArgument(f"column {found.name!r} holds {held}, and cannot be changed to {holds}", advice=steps)
-    if (found.nullable, _type_text(found)) != (column.nullable, _type_text(column)):
+    if (found.nullable, type_text(found)) != (column.nullable, type_text(column)):
         if isinstance(wanted, ClassSchema) and found.nullable == column.nullable:
-            steps += f"; if the column suits the field, pass types={{{column.name!r}: {_type_text(found)!r}}} to " \
+            steps += f"; if the column suits the field, pass types={{{column.name!r}: {type_text(found)!r}}} to " \
                      "schema_of()"
         raise InvalidArgument(f"column {found.name!r} is {_text(found)}, and cannot be changed to {_text(column)}",
                               advice=steps)
@@ -163,21 +187,28 @@ def _possible_renames(added: list[ColumnSchema], others: list[ColumnSchema]) -> 
                    f"{', '.join(alike)}; if the field was renamed, give it its former name as an alias")
 
 
-def _with_record(column: ColumnSchema, wanted: Schema, name: str) -> ColumnSchema:
-    before = recorded(column)
-    after = Declaration(tuple(sorted({*before.names, *_own_names(wanted, name)})),
-                        before.holds or declared(wanted, name).holds)
-    if len((comment := comment_with(column, after)).encode()) > COMMENT_BYTES_MAX:
+def _with_record(column: ColumnSchema, wanted: Schema, name: str, evolves: bool) -> ColumnSchema:
+    def fits(enums: Enums) -> bool:
+        return len(comment_with(column, after._replace(enums=enums)).encode()) <= COMMENT_BYTES_MAX
+
+    before, declaration = recorded(column), declared(wanted, name)
+    names = _own_names(wanted, name) if evolves or name != column.name else ()
+    after = Declaration(tuple(sorted({*before.names, *names})), before.holds or declaration.holds)
+    enums = with_members(before.enums or {}, declaration.members, column.name, fits)
+    if (after := after._replace(enums=enums or None)) == before:
+        return column
+    if not fits(enums):
         raise InvalidArgument(
-            f"the comment of column {column.name!r} has no room for the names of its field: {comment}",
-            advice=f"shorten the comment or the aliases, so that both take at most {COMMENT_BYTES_MAX} bytes")
-    return column if after == before else replace(column, comment=comment)
+            f"the comment of column {column.name!r} has no room for what its field declares: "
+            + comment_with(column, after),
+            advice=f"shorten the comment or the aliases, so that all takes at most {COMMENT_BYTES_MAX} bytes")
+    return replace(column, comment=comment_with(column, after))
 
 
 def _text(column: ColumnSchema) -> str:
     return column_text(replace(column, name="", immutable=False)).strip()
 
 
-def _type_text(column: ColumnSchema) -> str:
+def type_text(column: ColumnSchema) -> str:
     """Return the type as schema_of() takes it."""
     return _text(replace(column, nullable=True)).removesuffix(" NULLABLE").lower()

@@ -51,7 +51,7 @@ class KeyRanges:
     def __init__(self, schema: Schema, table: Hashable) -> None:
         self.schema = schema
         self._names, self._key_names = tuple(schema.names), tuple(schema.primary_keys())
-        self._sources = Source(table, self._key_names, False), Source(table, self._key_names, True)
+        self._sources = Source.of(table, schema, False), Source.of(table, schema, True)
         self._whole_keys = KeyEncoder(RowLayout(schema))
         self._prefixes = {count: KeyEncoder(RowLayout(Schema(schema.columns[:count])))
                           for count in range(1, len(self._key_names))}

@@ -22,7 +22,7 @@ from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicates
-from kudu_storage.table.result import Row, ScanResult, object_of, polars_frame, row_type
+from kudu_storage.table.result import Row, ScanResult, include_columns_of, object_of, polars_frame, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Outcomes, RowRequest, TableBase
@@ -89,7 +89,11 @@ class ScanReads:
         return self._read_as(ScanResult.to_rows)
 
     def to_objects[Object](self, cls: type[Object]) -> list[Object]:
-        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name."""
+        """Return the rows as instances of a dataclass, a named tuple or a pydantic model, matched by name.
+
+        A scanner that has not begun adds the class's columns to its projection. Any other must already have them.
+        """
+        include_columns_of(cls, self)
         return self._read_as(lambda result: result.to_objects(cls))
 
     def rows(self) -> Iterator[Row]:
@@ -219,8 +223,8 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
             timeout: Seconds to wait. By default a tablet has no limit, and a cluster's table has 30.
 
         Raises:
-            InvalidArgument: A new column is a key, or neither is nullable nor has a default. Or a dict or a schema
-                gives an existing column another type. Nothing was added.
+            InvalidArgument: A new column is a key, or neither is nullable nor has a default. Or an existing column
+                has another type. A class is checked as with `evolve=True`. Nothing was added.
         """
         if self._is_read_only:
             raise self._refusal("add_missing_columns()")

@@ -2,12 +2,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_text import column_text
+from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.schema import ColumnSchema, Schema
-from kudu_storage.table.evolution import Alterations, addable
+from kudu_storage.table.evolution import Alterations, addable, alterations_for
 from kudu_storage.table.schemas import column_specs
 
 Columns = Mapping[str, str] | Schema | type[Any]
@@ -15,6 +17,10 @@ Columns = Mapping[str, str] | Schema | type[Any]
 
 def missing_columns(schema: Schema, columns: Columns) -> Alterations:
     """Return the columns that the schema lacks. Raises InvalidArgument if it cannot come to have all of them."""
+    if isinstance(columns, type):
+        columns = _schema_of_class(columns, schema)
+    if isinstance(columns, ClassSchema):
+        return alterations_for(schema, columns, evolves=False)
     missing = []
     for column in _wanted(schema, columns):
         if (position := schema.find(column.name)) is not None:
@@ -28,18 +34,27 @@ def missing_columns(schema: Schema, columns: Columns) -> Alterations:
     return Alterations(tuple(missing))
 
 
+def _schema_of_class(cls: type, table: Schema) -> ClassSchema:
+    """A class without the table's key stands only for its own columns, so the others are taken as they are."""
+    from kudu_storage.schema.field_types import fields_of
+    from kudu_storage.schema.field_values import column_of
+    from kudu_storage.table.class_columns import columns_of, declarations_of, stored_types
+
+    fields = {column_of(field, table): field.name for field in fields_of(cls)}
+    keys = [fields.get(name, name) for name in table.primary_keys()]
+    types, defaults = columns_of(cls, stored_types(cls, table))
+    columns = {spec._name: spec._build(spec._name in keys) for spec in column_specs(types, keys, defaults)[0]._columns}
+    if not fields.keys() >= set(table.primary_keys()):
+        columns |= {column.name: replace(column, id=None) for column in table if column.name not in fields}
+    return ClassSchema((*map(columns.pop, keys), *columns.values()), declarations_of(cls))
+
+
 def _wanted(schema: Schema, columns: Columns) -> list[ColumnSchema]:
     if isinstance(columns, Schema):
         return list(columns)
-    defaults: dict[str, Any] = {}
-    if isinstance(columns, type):       # An annotation fits several types, so existing columns are not compared.
-        from kudu_storage.table.class_columns import check_defaults_of_none, columns_of
-
-        check_defaults_of_none(columns, schema)
-        columns, defaults = columns_of(columns, {}, schema)
     if not isinstance(columns, Mapping):
         raise WrongType(f"columns must be a dict of types, a schema or a class, not {columns!r:.80}")
-    builder, marked = column_specs(columns, schema.primary_keys(), defaults)
+    builder, marked = column_specs(columns, schema.primary_keys(), {})
     return [spec._build(spec._name in marked) for spec in builder._columns]
 
 

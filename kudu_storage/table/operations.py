@@ -99,7 +99,7 @@ class WriteOperation:
     @property
     def _is_needless(self) -> bool:
         """Whether it is the update of an object that is unchanged since it was read."""
-        return self._changes is not None and self._changes.unchanged is not None
+        return self._changes is not None and self._changes.is_needless
 
     def _key(self) -> tuple[Any, ...]:
         return tuple(self.values[:self._schema.key_column_count])

@@ -2,13 +2,14 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, KeysView, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
-from kudu_storage.errors import InvalidArgument, MissingExtra
+from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.schema import Schema
@@ -18,6 +19,8 @@ DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
 _NULLABLE: Final = {"int8": "Int8Dtype", "int16": "Int16Dtype", "int32": "Int32Dtype", "int64": "Int64Dtype",
                     "float": "Float32Dtype", "double": "Float64Dtype", "bool": "BooleanDtype", "string": "StringDtype"}
 
+_UNKNOWN: Final = Source(None, (), (), (), is_latest=False, is_complete=False)
+
 
 class Row(tuple[Any, ...]):
     """One row: a tuple in column order that can also be indexed by column name."""
@@ -25,7 +28,7 @@ class Row(tuple[Any, ...]):
     __slots__ = ()
     _names: dict[str, int] = {}     # noqa: RUF012      # of the subclass that row_type() makes
     _columns: tuple[str, ...] = ()  # the same names; one object, which pickles of many rows hold once
-    _source: Source | None = None   # known to the rows of a scan
+    _source: Source | None = None   # A row loses it in a pickle.
 
     def __getitem__(self, key: Any) -> Any:
         if isinstance(key, str):
@@ -50,33 +53,42 @@ class Row(tuple[Any, ...]):
 
     def as_object[Object](self, cls: type[Object]) -> Object:
         """Return the row as an instance of a class, as `ScanResult.to_objects()` does."""
-        return objects_of(cls, self._columns, [tuple(self)], self._source)[0]
+        return objects_of(cls, self._columns, [tuple(self)], self._source or _UNKNOWN)[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _row, (self._columns, tuple(self))
 
 
 def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
-    """Return the Row subclass for this schema."""
-    return row_type_of(tuple(schema.names), source)
+    """Return the Row subclass for this schema. Without a source, it must have all columns of its table."""
+    return row_type_of(tuple(schema.names), source or Source.of(None, schema))
 
 
 def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
-                       source: Source | None) -> list[Object]:
+                       source: Source) -> list[Object]:
     from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
 
     return object_rows.objects_of(cls, names, rows, source)
 
 
+def include_columns_of(cls: type, scanner: Any) -> None:
+    """Add the stored columns of a class to a scanner's projection. One that has begun keeps it, and is refused later."""
+    from kudu_storage.schema.object_reading import unread_columns
+
+    names, stored = scanner.schema.names, scanner._source().names
+    if unread := unread_columns(cls, names, stored):
+        with suppress(KuduStorageError):
+            scanner.set_projected_column_names([*filter(stored.__contains__, names), *unread])
+
+
 def object_of[Object](cls: type[Object], row: Row | None, table: Hashable, schema: Schema, *,
                       is_latest: bool = True) -> Object | None:
     """Return the object for the result of a lookup."""
-    source = Source(table, tuple(schema.primary_keys()), is_latest)
-    return None if row is None else objects_of(cls, row._columns, [tuple(row)], source)[0]
+    return None if row is None else objects_of(cls, row._columns, [tuple(row)], Source.of(table, schema, is_latest))[0]
 
 
-def rows_of(block: ColumnBlock, source: Source | None = None) -> list[Row]:
-    return block.to_rows(row_type(block.schema, source))
+def rows_of(block: ColumnBlock, source: Source) -> list[Row]:
+    return block.to_rows(row_type_of(tuple(block.schema.names), source))
 
 
 @lru_cache(maxsize=256)
@@ -96,8 +108,6 @@ class ScanResult:
 
     Any library that supports the Arrow C stream interface can read it, repeatedly and without copying.
     """
-
-    _source: Source | None = None       # A result from a shared tablet's owner of release 0.6 lacks it.
 
     def __init__(self, schema: Schema, blocks: Sequence[ColumnBlock], _source: Source | None = None) -> None:
         self._source = _source
@@ -146,19 +156,24 @@ class ScanResult:
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
-        return list(chain.from_iterable(map(rows_of, self.blocks, repeat(self._source))))
+        return list(chain.from_iterable(map(rows_of, self.blocks, repeat(self._known_source))))
 
     def to_objects[Object](self, cls: type[Object]) -> list[Object]:
         """Return the rows as instances of a dataclass, a named tuple or a pydantic model, which validates them.
 
-        Fields are matched with columns by name. A column without a field is ignored, and a field without a column gets
-        its default.
+        Fields are matched with columns by name. A column without a field is ignored, and a field for which the table
+        has no column gets its default.
 
         Raises:
-            InvalidArgument: A required field has no column, or a value cannot be converted to its field's type.
+            InvalidArgument: The rows lack a stored column of the class, a required field has no column, a value cannot
+                be converted to its field's type, or an enum gives a stored value to another member.
         """
         rows = list(chain.from_iterable(map(ColumnBlock.to_tuples, self.blocks)))
-        return objects_of(cls, self.schema.names, rows, self._source)
+        return objects_of(cls, self.schema.names, rows, self._known_source)
+
+    @property
+    def _known_source(self) -> Source:
+        return self._source or Source.of(None, self.schema)._replace(is_complete=False)
 
     def __repr__(self) -> str:
         return f"<ScanResult of {self.num_rows} rows, {self.num_columns} columns>"

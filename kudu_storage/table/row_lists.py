@@ -88,14 +88,11 @@ class RowList:
 
     def skip_unchanged(self, rows: Iterable[Row | None]) -> None:
         """An unchanged object needs no write. It is sent only to fail if its row is missing."""
-        writes_nothing = not self.requests
         for operation, row in zip(self._unchanged, rows, strict=True):
             if row is None:
                 self._add(operation)
-                continue
-            self.written_count += 1
-            if writes_nothing and operation._changes is not None:
-                operation._changes.warn_if_different(row.as_dict())
+            else:
+                self.written_count += 1
 
     @contextmanager
     def writing(self) -> Iterator[None]:

@@ -50,7 +50,7 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None, *,
         from kudu_storage.table.class_columns import columns_of, declarations_of
 
         declarations = declarations_of(columns)
-        columns, defaults = columns_of(columns, types or {}, Schema(()))
+        columns, defaults = columns_of(columns, types or {})
         key_advice = 'primary_key="id"'
     elif types is not None:
         raise InvalidArgument("types applies only to the fields of a class")

@@ -302,7 +302,7 @@ async def test_pages_continue_at_their_snapshot_without_the_key_in_the_projectio
 
 @dataclasses.dataclass
 class Item:
-    name: list[str]
+    name: list[str] | None
     id: int
 
 
@@ -314,8 +314,11 @@ async def test_lists_of_dicts_and_objects_are_written_in_one_call(table):
     with pytest.raises((InvalidArgument, KeyError), match="index 1"):
         await table.upsert_many([{"id": 4}, {"id": 5, "unknown": 0}])
     with pytest.raises(RowErrors) as rejected:
-        await table.update_many([Item([], 4), Item(["b"], 2)])
+        await table.update_many([{"id": 4, "name": []}, {"id": 2, "name": ["b"]}])
     assert [error.key for error in rejected.value.errors] == [{"id": 4}]
+    for update in table.update, table.update_ignore, lambda item: table.update_many([item]):
+        with pytest.raises(InvalidArgument, match="changes of this Item are unknown"):
+            await update(Item(["c"], 2))
     assert await table.get_object(Item, Item([], 1)) == Item(["a"], 1) and await table.get_object(Item, 4) is None
     assert await table.delete_many([Item([], 1), 3]) == 2
     assert await table.to_objects(Item) == [Item(["b"], 2)]
@@ -346,8 +349,7 @@ async def test_an_object_that_was_read_writes_back_only_its_changes(table):
     one.n = two.n = 6
     await table.update_many([one])
     await table.update(two)
-    with pytest.warns(UserWarning, match="writes nothing"):
-        await table.update(three)
+    await table.update(three)
     assert await table.rows() == [(1, "other", 6), (2, "other", 6), (3, "cc", 5)]
     await table.delete(three)
     with pytest.raises(RowNotFound):
@@ -355,6 +357,8 @@ async def test_an_object_that_was_read_writes_back_only_its_changes(table):
     with pytest.raises(RowErrors):
         await table.update_many([three])
     titles = await table.result(table.target.scan(columns=["id", "name"]).to_objects(Counter))
+    with pytest.raises(InvalidArgument, match="the rows lack 'n'"):
+        (await table.result(table.target.scan(columns=["id", "name"]).to_arrow())).to_objects(Counter)
     for title in titles:
         title.name = "new"
     await table.upsert_many(titles)

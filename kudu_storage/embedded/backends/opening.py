@@ -59,7 +59,7 @@ from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.comparison import check_same, check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_name
-from kudu_storage.table.evolution import alterations_for
+from kudu_storage.table.evolution import alterations_to_open
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.scheduler import process_scheduler, wait_for_dropped
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
@@ -74,18 +74,16 @@ _log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure
 
 
 def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: str | None, options: Options,
-                         wanted: Schema | None, *, allows_added: bool, evolves: bool) -> None:
+                         wanted: Schema | None, *, evolves: bool) -> None:
     """Raise InvalidArgument if the table does not fit the arguments, before opening binds an archive or expires rows.
 
     It writes nothing, and leaves all other errors to the opening.
     """
     def check(schema: Schema, version_column: str | None) -> None:
-        if wanted is not None and evolves:
-            needed = alterations_for(schema, wanted, str(roots.wal_root))
+        if wanted is not None:
+            needed = alterations_to_open(schema, wanted, evolves, str(roots.wal_root))
             columns = {column.name: replace(column, id=None) for column in (*schema, *needed.changed, *needed.added)}
             schema = Schema(tuple(columns.values()))
-        elif wanted is not None:
-            check_same(schema, wanted, str(roots.wal_root), allows_added=allows_added)
         check_version_column(version_column, options.get("version_column"), str(roots.wal_root))
         if ttl is not None:
             ttl.column_in(schema)

@@ -82,7 +82,8 @@ def check_options(options: Options, schema: Schema | None) -> None:
     known = _LOG_OPTIONS | _TABLET_OPTIONS
     unknown = sorted(options.keys() - known)
     if unknown:
-        raise InvalidArgument(f"unknown option {unknown[0]!r}", advice=", ".join(sorted(known)))
+        raise InvalidArgument(f"unknown option {unknown[0]!r}",
+                              advice="evolve=True" if unknown[0] == "allow_added_columns" else ", ".join(sorted(known)))
     if (ttl := Ttl.of(options.get("ttl"))) is not None and isinstance(schema, Schema):
         ttl.column_in(schema)
     if options.get("version_column") is not None and isinstance(schema, Schema):

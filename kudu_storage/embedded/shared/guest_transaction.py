@@ -9,7 +9,7 @@ from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.errors import Unsupported
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition
-from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.table.result import Row, ScanResult, row_type
 from kudu_storage.tablet.scans.open_scan import Wanted
 
 
@@ -37,7 +37,7 @@ class GuestStaging:
 
     def get(self, key: Any) -> Row | None:
         row: Row | None = self._link.call("get_staged", self._handle.id, self._rows.plain_key(key))
-        return row
+        return row and row_type(self._schema)(row)
 
     def scan(self, wanted: Wanted) -> ScanResult:
         request = "scan_staged" if wanted.bounds == (None, None) else "scan_staged_range"

@@ -99,7 +99,7 @@ class ScanBuilder:
         return self
 
     def _source(self) -> Source:
-        return Source(self._table, tuple(self._opener.schema.primary_keys()), self._at is None and self._since is None)
+        return Source.of(self._table, self._opener.schema, self._at is None and self._since is None)
 
     def _limited(self, timeout: Duration | None) -> Self:
         self._timeout = seconds(timeout)

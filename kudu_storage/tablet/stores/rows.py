@@ -403,4 +403,6 @@ class TabletRows:
 def _schema_bytes(schema: Schema) -> bytes:
     message = pb.SchemaPB()
     schema.to_pb(message)
+    for column in message.columns:      # Each write logs these bytes.
+        column.ClearField("comment")
     return bytes(message.SerializeToString())

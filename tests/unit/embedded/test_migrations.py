@@ -8,7 +8,7 @@ COLUMNS = {"id": "int64 key", "seen": "timestamp"}
 
 
 @pytest.mark.parametrize("options", [
-    {"create": schema_of({**COLUMNS, "other": "int64"}), "allow_added_columns": True}, {"scrub": "1d"}])
+    {"create": schema_of({**COLUMNS, "other": "int64 not null"}), "evolve": True}, {"scrub": "1d"}])
 def test_a_refused_opening_expires_no_rows(tmp_path, options):
     with Tablet.create(tmp_path, schema_of(COLUMNS), shared=True, scrub="7d") as table:
         with pytest.raises(InvalidArgument):
@@ -17,7 +17,7 @@ def test_a_refused_opening_expires_no_rows(tmp_path, options):
 
 
 def test_options_can_name_added_columns(tmp_path):
-    options = {"create": schema_of(COLUMNS), "allow_added_columns": True, "ttl": ("due", 0), "version_column": "due"}
+    options = {"create": schema_of(COLUMNS), "evolve": True, "ttl": ("due", 0), "version_column": "due"}
     with pytest.raises(InvalidArgument, match="does not exist"):
         Tablet.open(tmp_path, **options)
     with Tablet.create(tmp_path, schema_of(COLUMNS)) as table:

@@ -13,7 +13,7 @@ OTHER = schema_of({"id": "int64 key", "n": "int64", "seen": "timestamp"})
 def test_it_binds_no_archive(tmp_path, shared):
     Tablet.create(tmp_path / "t", SCHEMA).close()
     before = set(tmp_path.rglob("*"))
-    for wrong in ({"create": OTHER}, {"create": OTHER, "allow_added_columns": True}, {"ttl": ("n", 1)},
+    for wrong in ({"create": OTHER}, {"create": schema_of({"n": "int64 key"}), "evolve": True}, {"ttl": ("n", 1)},
                   {"version_column": "n"}):
         with pytest.raises(InvalidArgument):
             Tablet.open(tmp_path / "t", archive=tmp_path / "archive", shared=shared, **wrong)

@@ -1,4 +1,4 @@
-"""`evolve` beside the other arguments of Tablet.open(), and what earlier ways to add columns make of a class."""
+"""`evolve` beside the other arguments of Tablet.open(), and the other ways to check a class."""
 from __future__ import annotations
 
 import dataclasses
@@ -64,17 +64,63 @@ def test_the_schema_of_a_class_equals_that_of_its_columns_and_keeps_its_declarat
     assert pickle.loads(pickle.dumps(schema)).declarations == schema.declarations
 
 
-def test_add_missing_columns_refuses_a_default_of_none_that_the_column_cannot_hold(tmp_path):
-    with Tablet.create(tmp_path, schema_of(Contact, "id")) as table:
-        table.add_missing_columns(dataclasses.make_dataclass("Call", [("phone", str | None), ("id", int | None, None)]))
-        with pytest.raises(InvalidArgument, match="'phone' is None by default, but column 'phone' is not nullable"):
-            table.add_missing_columns(dataclasses.make_dataclass("Contact", [("id", int), ("phone", str | None, None)]))
+def contact(*fields):
+    return dataclasses.make_dataclass("Contact", [("id", int), *fields])
 
 
-def test_allow_added_columns_accepts_a_nested_class_that_has_gained_a_field(tmp_path):
+WAYS = {
+    "open": lambda path, cls: Tablet.open(path, create=schema_of(cls, "id")).close(),
+    "shared": lambda path, cls: Tablet.open(path, create=schema_of(cls, "id"), shared=True).close(),
+    "evolve": lambda path, cls: Tablet.open(path, create=schema_of(cls, "id"), evolve=True).close(),
+    "class": lambda path, cls: add_missing_columns(path, cls),
+    "schema": lambda path, cls: add_missing_columns(path, schema_of(cls, "id")),
+}
+
+
+def add_missing_columns(path, columns):
+    with Tablet.open(path) as table:
+        table.add_missing_columns(columns)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_each_way_checks_a_class_by_the_same_rule(tmp_path, way):
+    phone, note = ("phone", str), ("note", str, "")
+    Tablet.create(tmp_path, schema_of(contact(phone, note), "id")).close()
+    for fields, reason in [([("phone", int)], "changed to INT64"), ([("phone", str | None, None)], "STRING NULLABLE"),
+                           ([("phone", list[str])], "holds text"), ([note], "column 'phone' has no field"),
+                           ([phone, ("rank", int)], "needs a default")]:
+        with pytest.raises(InvalidArgument, match=reason):
+            WAYS[way](tmp_path, contact(*fields))
+    for fields in [phone], [("note", str), ("phone", str, "1")], [("tel", Annotated[str, FormerName("phone")])]:
+        WAYS[way](tmp_path, contact(*fields))
+    longer = contact(phone, ("rank", int, 1))
+    if way in ("open", "shared"):
+        with pytest.raises(InvalidArgument, match="has no column 'rank'; try: evolve=True"):
+            WAYS[way](tmp_path, longer)
+        way = "evolve"
+    WAYS[way](tmp_path, longer)
+    with Tablet.open(tmp_path) as table:
+        assert table.schema.names == ["id", "phone", "note", "rank"]
+
+
+def test_add_missing_columns_takes_the_sizes_of_the_table_and_a_class_of_only_some_columns(tmp_path):
+    with Tablet.create(tmp_path, schema_of(Contact, "id", types={"id": "int16", "phone": "varchar(9)"})) as table:
+        table.add_missing_columns(Contact).add_missing_columns(dataclasses.make_dataclass("More", [("n", int, 1)]))
+        assert table.schema.names == ["id", "phone", "n"]
+
+
+def test_the_record_of_a_class_is_neither_compared_nor_logged_with_each_write(tmp_path):
+    with Tablet.create(tmp_path, schema_of(Contact, "id"), compression="none") as table:
+        for key in range(20):
+            table.insert(Contact(key, "100"))
+        assert "holds" in table.schema.columns[1].comment and table.schema.equals(schema_of(Contact, "id"))
+    assert 0 < max(path.read_bytes().count(b"holds") for path in tmp_path.rglob("wal-*")) < 20
+
+
+def test_a_nested_class_may_gain_a_field(tmp_path):
     for fields in ([("dark", bool, False)], [("dark", bool, False), ("language", str, "en")]):
         settings = dataclasses.make_dataclass("Settings", fields, frozen=True)
         profile = dataclasses.make_dataclass("Profile", [("id", int), ("settings", settings, settings())])
-        with Tablet.open(tmp_path, create=schema_of(profile, "id"), allow_added_columns=True) as table:
+        with Tablet.open(tmp_path, create=schema_of(profile, "id")) as table:
             table.insert_ignore(profile(1))
             assert table.to_objects(profile) == [profile(1)]

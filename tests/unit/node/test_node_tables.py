@@ -4,6 +4,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import enum
 import errno
 import http.client
 import itertools
@@ -145,6 +146,20 @@ def test_create_is_compared_with_the_table(node):
     assert node.table("t", create=SCHEMA, evolve=True).id == wider.id
     with pytest.raises(InvalidArgument, match="no version column"):
         node.table("t", version_column="more")
+
+
+def test_a_class_is_checked_without_evolve_too(node):
+    def start(members, *more, **options):
+        cls = dataclasses.make_dataclass("User", [("id", int), ("role", enum.Enum("Role", members)), *more])
+        return node.table("users", create=schema_of(cls, "id"), **options)
+
+    node.table("users", create=schema_of({"id": "int64 key", "role": "int64 not null"}))
+    start("ADMIN GUEST")
+    with pytest.raises(InvalidArgument, match="stores the member ADMIN as 1"):
+        start("OWNER ADMIN GUEST")
+    with pytest.raises(InvalidArgument, match="no column 'rank'; try: evolve=True"):
+        start("ADMIN GUEST", ("rank", int, 1))
+    assert start("ADMIN GUEST OWNER", ("rank", int, 1), evolve=True).schema == start("ADMIN GUEST").schema
 
 
 def test_a_local_lookup_needs_no_rpc_and_no_majority(nodes, monkeypatch):

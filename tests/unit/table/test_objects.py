@@ -170,7 +170,7 @@ def test_defaults_projections_and_fields_outside_the_constructor(create):
     tablet = create(Job, "id")
     tablet.insert({"id": 1, "tries": 3})
     assert vars(tablet.get_object(Job, 1)) == {"id": 1, "tags": [], "color": Color.BLUE, "tries": 3}
-    assert tablet.scan(columns="id").to_objects(Job) == [Job(id=1)]
+    assert tablet.scan(columns="id").to_objects(Job) == [tablet.get_object(Job, 1)]
     assert tablet.update_where(tablet["color"] == Color.BLUE, {"color": Color.RED}) == 1
     tablet.update({"id": 1, "tags": "{"})
     for mistake, text in [

@@ -115,7 +115,7 @@ def test_the_classes_of_sqlmodel_are_rows(create):
 def test_a_renamed_field_is_read_by_its_alias(alias, create):
     renamed = (int, Field(0, validation_alias=alias))
     cls = create_model("Outer", id=int, new=renamed, inner=list[create_model("Inner", new=renamed)])
-    tablet = create({"id": "int64 key", "old": "int64", "inner": "string"}).add_missing_columns(cls)
+    tablet = create({"id": "int64 key", "old": "int64 not null", "inner": "string not null"}).add_missing_columns(cls)
     tablet.insert((1, 2, [{"old": 3}, {"new": 4}]))
     assert tablet.get_object(cls, 1).model_dump() == {"id": 1, "new": 2, "inner": [{"new": 3}, {"new": 4}]}
 

@@ -10,7 +10,6 @@ import gc
 import json
 import pickle
 import shutil
-import warnings
 import weakref
 from typing import Annotated, Literal, NamedTuple, TypedDict
 from uuid import UUID, uuid4
@@ -95,10 +94,31 @@ def in_async_transaction(tablet, record):
     asyncio.run(write())
 
 
+def in_list(tablet, record):
+    tablet.update_many([record])
+
+
+def in_asyncio(tablet, record):
+    async def write():
+        await AsyncTablet(tablet).update(record)
+
+    asyncio.run(write())
+
+
+def in_async_list(tablet, record):
+    async def write():
+        await AsyncTablet(tablet).update_many([record])
+
+    asyncio.run(write())
+
+
+UPDATES = [Tablet.update, Tablet.update_ignore, in_list, in_session, in_transaction, in_batch, in_asyncio, in_async_list,
+           in_async_transaction]
+
+
 @every_class
 def test_each_way_to_update_leaves_another_writers_column_alone(cls, accounts):
-    for credit, update in enumerate([Tablet.update, Tablet.update_ignore, in_session, in_transaction, in_batch,
-                                     in_async_transaction], start=2):
+    for credit, update in enumerate(UPDATES, start=2):
         account = accounts.get_object(cls, 1)
         accounts.increment(1, {"credit": 1})
         account.label = update.__name__
@@ -145,16 +165,13 @@ def test_a_model_writes_what_was_assigned_even_if_it_is_the_same_and_so_do_its_c
 
 
 @every_class
-@pytest.mark.parametrize("columns", [None, ["id", "label"]])
-def test_an_assignment_of_the_same_value_is_written(cls, columns, accounts):
+def test_only_a_model_that_notes_an_assignment_of_the_same_value_writes_it(cls, accounts):
     accounts.update({"id": 1, "credit": 0})
-    [account] = accounts.scan(columns=columns).to_objects(cls)
+    [account] = accounts.to_objects(cls)
     accounts.update({"id": 1, "label": "other", "credit": 2})
     account.label, account.credit = "old", 0
     accounts.update(account)
-    # A dataclass shows no assignment of the very object that a field holds, unless the field was not read.
-    is_unknown = cls is Slotted or (cls is not Model and columns is None)
-    assert accounts.get(1)[:3] == (1, "old", 2 if is_unknown else 0)
+    assert accounts.get(1)[:3] == ((1, "old", 0) if cls is Model else (1, "other", 2))
 
 
 def test_what_a_validator_makes_of_a_cell_is_written(accounts):
@@ -176,39 +193,69 @@ def test_each_way_to_write_confirms_a_change(write, accounts):
     assert accounts.get(1)["label"] == "other"
 
 
+class Pair(NamedTuple):
+    id: int
+    credit: int = 0
+
+
+@dataclasses.dataclass(slots=True)
+class Unreferenced:
+    id: int
+    credit: int = 0
+
+
+@pytest.mark.parametrize("update", UPDATES)
+def test_an_object_whose_changes_are_unknown_is_not_updated(update, accounts, create):
+    (other := create(Plain, "other")).insert(Plain(1))
+    accounts.insert(Plain(2))
+    before, plain, model = accounts.now(), accounts.get_object(Plain, 1), accounts.get_object(Model, 1)
+    unknown = [Plain(1), dataclasses.replace(plain, label="new"), copy.copy(plain), copy.deepcopy(plain), Pair(1),
+               accounts.get_object(Pair, 1)._replace(credit=0), accounts.get_object(Unreferenced, 1),
+               pickle.loads(pickle.dumps(model)).model_copy(update={"label": "new"})]
+    for cls in Plain, Model:
+        (moved := accounts.get_object(cls, 2)).id = 1
+        unknown += [pickle.loads(pickle.dumps(accounts.get_object(cls, 1))), accounts.get(1).as_object(cls), moved,
+                    other.get_object(cls, 1), accounts.get_object(cls, 1, at=before),
+                    accounts.scan().ordered().set_snapshot(before).to_objects(cls)[0]]
+    accounts.increment(1, {"credit": 1})
+    for record in unknown:
+        with pytest.raises(InvalidArgument, match=r"changes of this \w+ are unknown.* a dict .* upsert\(\)"):
+            update(accounts, record)
+    assert accounts.get(1) == (1, "old", 2, '["a"]')
+
+
+def test_a_new_model_updates_the_fields_that_it_was_given(accounts):
+    accounts.update(Model(id=1).model_copy(update={"label": "new"}))
+    assert accounts.get(1) == (1, "new", 1, '["a"]')
+
+
 @every_class
-def test_any_other_write_takes_all_fields(cls, accounts, create):
+def test_an_insert_and_an_upsert_take_all_fields(cls, accounts, create):
     other, before = create(Plain, "other"), accounts.now()
-    other.insert(Plain(1))
-    other.update(account := accounts.get_object(cls, 1))
+    other.upsert(account := accounts.get_object(cls, 1))
     accounts.delete(account)
     accounts.insert(account)
-    accounts.increment(1, {"credit": 1})
-    accounts.upsert(account)
-    assert accounts.to_rows() == other.to_rows() == [(1, "old", 1, '["a"]')]
-    for earlier in accounts.get_object(cls, 1, at=before), *accounts.scan().set_snapshot(before).to_objects(cls):
-        accounts.update(Plain(1))
-        accounts.update(earlier)
-        assert accounts.to_rows() == other.to_rows()
-    accounts.insert(Plain(2))
-    account.id = 2
-    accounts.update(account)
-    assert accounts.get(2) == (2, "old", 1, '["a"]')
+    for restored in account, accounts.get_object(cls, 1, at=before), other.get_object(cls, 1):
+        accounts.upsert(Plain(1))
+        accounts.upsert(restored)
+        assert accounts.to_rows() == other.to_rows() == [(1, "old", 1, '["a"]')]
 
 
-def test_an_object_from_a_copy_of_the_directory_restores_its_row(accounts, tmp_path):
+def test_an_object_from_a_copy_of_the_directory_can_only_replace_its_row(accounts, tmp_path):
     accounts.close()
     shutil.copytree(tmp_path / "t", tmp_path / "copy")
     with Tablet.open(tmp_path / "t") as live, Tablet.open(tmp_path / "copy", read_only=True) as copied:
-        live.update(Plain(1))
-        live.update(copied.get_object(Plain, 1))
+        live.upsert(Plain(1))
+        with pytest.raises(InvalidArgument, match="are unknown"):
+            live.update(copied.get_object(Plain, 1))
+        live.upsert(copied.get_object(Plain, 1))
         assert live.to_rows() == copied.to_rows()
 
 
 @every_class
 def test_an_object_that_was_read_is_like_any_other_and_ends_with_its_last_reference(cls, accounts):
     account, made = accounts.get_object(cls, 1), cls(id=1, label="old", credit=1, tags=["a"])
-    assert account == made == pickle.loads(pickle.dumps(account)) and b"kudu_storage" not in pickle.dumps(account)
+    assert account == made == pickle.loads(pickle.dumps(account))
     assert getattr(account, "__dict__", None) == getattr(made, "__dict__", None)
     if issubclass(cls, Model):
         assert account.model_dump_json(exclude_unset=True) == made.model_dump_json()
@@ -221,54 +268,59 @@ def test_an_object_that_was_read_is_like_any_other_and_ends_with_its_last_refere
 
 
 @every_class
-@pytest.mark.parametrize("verb", ["update", "upsert"])
-def test_an_object_of_some_columns_leaves_the_others_alone(cls, verb, accounts):
-    scan = lambda: accounts.scan(columns=["id", "label"])       # noqa: E731
-    for item in *scan().to_objects(cls), *scan().to_arrow().to_objects(cls), next(scan().rows()).as_object(cls):
-        item.label += "!"
-        getattr(accounts, verb)(item)
-        assert accounts.get(1) == (1, "old!", 1, '["a"]')
-    item.credit = 7
-    getattr(accounts, verb)(item)
-    assert accounts.get(1) == (1, "old!", 7, '["a"]')
+def test_a_scanner_reads_all_columns_of_a_class_and_rows_without_them_are_refused(cls, accounts):
+    def scan():
+        return accounts.scan(columns=["id", "label"])
+
+    async def read():
+        return await AsyncTablet(accounts).scan(columns="label").to_objects(cls)
+
+    assert scan().to_objects(cls) == asyncio.run(read()) == [accounts.get_object(cls, 1)]
+    with accounts.transaction() as transaction:
+        staged = transaction.scan(columns=["id", "label"])
+    for result in scan().open(), scan().to_arrow(), scan().next_batch(), staged:
+        with pytest.raises(InvalidArgument, match=r"lack 'credit', 'tags'.* a class without those fields, or dicts"):
+            result.to_objects(cls)
+    [row] = accounts.get_range(columns=["id", "label"])
+    for one in row, next(scan().rows()), pickle.loads(pickle.dumps(row)):
+        with pytest.raises(InvalidArgument, match="lack 'credit', 'tags'"):
+            one.as_object(cls)
+    smaller = dataclasses.make_dataclass("Label", [("id", int), ("label", str)])
+    (label := row.as_object(smaller)).label = "new"
+    accounts.update(label)
+    assert accounts.get(1) == (1, "new", 1, '["a"]')
 
 
-def test_a_generated_default_never_replaces_a_stored_value(create):
-    @dataclasses.dataclass
-    class Key:
-        id: int
-        label: str
-        token: UUID = dataclasses.field(default_factory=uuid4)
-        note: str | None = None
-
-        def __post_init__(self):
-            self.note = self.note or "none"
-
-    keys, copies = create(Key), create(Key, "copies")
-    keys.insert(stored := Key(1, "old", note="kept"))
-    [key] = keys.scan(columns=["id", "label"]).to_objects(Key)
-    key.label = stored.label = "new"
-    keys.update(key)
-    with pytest.raises(InvalidArgument, match="'token' of this Key was not read"):
-        keys.upsert(key)
-    copies.upsert(key)
-    assert keys.to_objects(Key) == [stored] and copies.to_objects(Key) == [key]
+def test_the_key_of_a_deleted_row_is_no_object(accounts):
+    with accounts.changes(follow=False) as stream:
+        *_, checkpoint = stream
+    accounts.delete(1)
+    with accounts.changes(since=checkpoint, follow=False) as stream:
+        [deleted] = (event for event in stream if type(event).__name__ == "Deleted")
+    with pytest.raises(InvalidArgument, match="lack 'label'"):
+        deleted.keys.to_objects(Plain)
 
 
-def test_a_write_warns_where_it_cannot_know_what_was_changed(accounts):
-    class Pair(NamedTuple):
-        id: int
-        credit: int = 0
+@every_class
+def test_a_field_without_a_column_is_updated_only_if_it_has_changed(cls, create):
+    accounts = create(dataclasses.make_dataclass("Label", [("id", int), ("label", str)]))
+    accounts.insert((1, "old"))
+    account = accounts.get_object(cls, 1)
+    accounts.update(account)
+    account.label = "new"
+    accounts.update(account)
+    accounts.add_missing_columns(Plain).update({"id": 1, "credit": 5})
+    account.tags.append("a")
+    accounts.update(account)
+    assert accounts.get(1) == (1, "new", 5, '["a"]')
 
-    [item], [pair] = (accounts.scan(columns="id").to_objects(cls) for cls in (Plain, Pair))
+
+@pytest.mark.parametrize("update", UPDATES)
+def test_an_unchanged_object_writes_nothing(update, accounts):
     unchanged = accounts.get_object(Model, 1)
     accounts.increment(1, {"credit": 1})
-    with pytest.warns(UserWarning, match="writes nothing"):
-        accounts.update_many([unchanged])
-    for made in pair._replace(), dataclasses.replace(item, label="new"):
-        with warnings.catch_warnings(action="error"), pytest.raises(UserWarning, match="stores credit"):
-            accounts.update(made)
-    accounts.update(pair._replace(credit=2))
+    update(accounts, unchanged)
+    assert accounts.get(1)["credit"] == 2
 
 
 @pytest.mark.parametrize("kind", ["model", "dataclass"])
@@ -369,7 +421,7 @@ def test_a_nested_object_keeps_its_fields_in_any_column_of_any_object(slots, cre
     carts.insert({"id": 1, "items": items, "saved": []})
     found = carts.get_object(cart, 1)
     found.saved.append(found.items.pop())
-    carts.update(found)
+    carts.upsert(found)
     carts.insert_many([dataclasses.replace(found, id=2), cart(3, [], carts.get(1).as_object(cart).saved)])
     assert [json.loads(row["saved"]) for row in carts.to_rows()] == [items] * 3
 
@@ -403,5 +455,5 @@ def test_a_frozendict_is_read_as_one_and_stored_as_a_dict(create):
     assert [row["counts"] for row in stocks.to_rows()] == ['{"a":2,"b":1}'] * 2 + ["{}"]
     found = stocks.get_object(Stock, 1)
     assert {found} == {Stock(1, frozendict(a=2, b=1))}
-    stocks.update(dataclasses.replace(found, counts=found.counts | {"c": 3}))
+    stocks.upsert(dataclasses.replace(found, counts=found.counts | {"c": 3}))
     assert stocks.get_object(Stock, 1).counts == frozendict(a=2, b=1, c=3)

@@ -148,30 +148,6 @@ def test_members_of_enums_work_as_names_and_values_in_a_guest(tmp_path):
 
 
 @pytest.mark.parametrize("shared", [False, True])
-def test_an_earlier_version_of_a_program_may_allow_added_columns(tmp_path, shared):
-    def open_earlier(schema, **options):
-        return Tablet.open(tmp_path, create=schema, shared=shared, **options)
-
-    with open_earlier(people_schema(), allow_added_columns=True) as tablet:
-        alterer = tablet.new_table_alterer()
-        alterer.add_column("age", kudu.int32)
-        alterer.add_column("score", kudu.int32, nullable=False, default=7)
-        alterer.alter()
-    with pytest.raises(InvalidArgument, match="has a column 'age'"):
-        open_earlier(people_schema())
-    with open_earlier(people_schema(), allow_added_columns=True) as tablet:
-        tablet.new_session("sync").apply(tablet.new_insert((1, "Ada")))
-        assert tablet.get(1) == (1, "Ada", None, 7)
-        alterer = tablet.new_table_alterer()
-        alterer.drop_column("name")
-        alterer.alter()
-    with pytest.raises(InvalidArgument, match="has no column 'name'"):
-        open_earlier(people_schema(), allow_added_columns=True)
-    with pytest.raises(InvalidArgument, match="no effect without create"):
-        open_earlier(None, allow_added_columns=True)
-
-
-@pytest.mark.parametrize("shared", [False, True])
 def test_added_columns_are_allowed_if_a_later_version_creates_the_table_meanwhile(tmp_path, monkeypatch, shared):
     def find_too_early(*_):
         monkeypatch.undo()
@@ -181,7 +157,7 @@ def test_added_columns_are_allowed_if_a_later_version_creates_the_table_meanwhil
             alterer.alter()
 
     monkeypatch.setattr("kudu_storage.embedded.tablet.find", find_too_early)
-    with Tablet.open(tmp_path, create=people_schema(), shared=shared, allow_added_columns=True) as tablet:
+    with Tablet.open(tmp_path, create=people_schema(), shared=shared, evolve=True) as tablet:
         assert "age" in tablet.schema.names
 
 

@@ -43,7 +43,7 @@ class TabletService(Service):
 
     def open(self, **options):
         self._scan = None
-        return Tablet.open(self.site.live, create=schema_of(SCHEMA), table_name="orders", allow_added_columns=True,
+        return Tablet.open(self.site.live, create=schema_of(SCHEMA), table_name="orders", evolve=True,
                            maintenance="background" if self.site.is_shared or self.rng.random() < 0.3 else "manual",
                            block_cache_size=self.rng.choice([0, "8MiB"]), rowset_size="8KiB", **options)
 

@@ -219,7 +219,7 @@ class TabletUser(User):
         builder.add_column("name").type(kudu.string).nullable(False).primary_key()
         builder.add_column("filler", kudu.string)
         builder.add_column("count", kudu.int64)
-        return Tablet.open(path, create=builder.build(), shared=True, durability=durability, allow_added_columns=True)
+        return Tablet.open(path, create=builder.build(), shared=True, durability=durability, evolve=True)
 
     def tasks(self):
         tablet_service._PART_BYTES = log_service._PART_BYTES = self.rng.choice([1, 1 << 20])

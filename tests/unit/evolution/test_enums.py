@@ -1,0 +1,213 @@
+"""A stored value of an enum is never read as another member, whatever the next release has done to the enum."""
+from __future__ import annotations
+
+import asyncio
+import collections
+import dataclasses
+import enum
+import itertools
+import re
+from typing import Literal, NotRequired, TypedDict
+
+import pytest
+
+from kudu_storage import AsyncTablet, Schema, Tablet, schema_of
+from kudu_storage.errors import InvalidArgument
+from kudu_storage.table.evolution import alterations_for
+
+pydantic = pytest.importorskip("pydantic")
+pytestmark = pytest.mark.simulated_servers
+
+
+def user(annotation):
+    return dataclasses.make_dataclass("User", [("id", int), ("role", annotation)])
+
+
+def role(members, kind=enum.Enum, name="Role"):
+    return kind(name, members)
+
+
+def release(members, kind=enum.Enum):
+    return user(role(members, kind))
+
+
+def opened(*classes, comment=""):
+    """Return a table's schema after these classes have opened it in turn."""
+    key, column = schema_of(classes[0], "id")
+    table = Schema((key, dataclasses.replace(column, comment=comment)))
+    for cls in classes:
+        changed = {one.name: one for one in alterations_for(table, schema_of(cls, "id"), False).changed}
+        table = Schema(tuple(changed.get(one.name, one) for one in table))
+        assert alterations_for(table, schema_of(cls, "id"), False).is_empty
+        assert len(table.columns[1].comment.encode()) <= 256
+    return table
+
+
+def is_accepted(*classes):
+    try:
+        opened(*classes)
+    except InvalidArgument as error:
+        assert "column 'role'" in str(error)
+        return False
+    return True
+
+
+def meanings(cls):
+    return {member.value: member.name for member in cls}
+
+
+@pytest.mark.parametrize("kind", [enum.Enum, enum.IntEnum, enum.StrEnum, enum.Flag, enum.IntFlag])
+def test_a_change_is_refused_exactly_if_it_moves_a_member_or_gives_its_value_to_another(kind):
+    old = role("A B C", kind)
+    for count in range(1, 5):
+        for names in itertools.permutations("ABCD", count):
+            before, after = meanings(old), meanings(new := role(names, kind))
+            is_safe = all((value == other) == (name == its_name)
+                          for value, name in before.items() for other, its_name in after.items())
+            assert is_accepted(user(old), user(new)) == is_safe, names
+
+
+PLACES = {
+    "optional": lambda cls: cls | None,
+    "literal": lambda cls: Literal[cls.GUEST],
+    "list": lambda cls: list[cls],
+    "keys": lambda cls: dict[cls, int],
+    "tuple": lambda cls: tuple[role("X Y", name="Other"), cls],
+    "dataclass": lambda cls: list[dataclasses.make_dataclass("Grant", [("role", cls | None)])],
+    "model": lambda cls: pydantic.create_model("Grant", other=role("X Y", name="Other"), roles=set[cls]),
+    "typed dict": lambda cls: TypedDict("Grant", {"role": NotRequired[cls]}),       # noqa: UP013
+    "deque": lambda cls: pydantic.create_model("Grant", roles=collections.deque[cls]),
+}
+
+
+@pytest.mark.parametrize("name", ["Role", "NewRole"])
+@pytest.mark.parametrize("within", PLACES.values(), ids=PLACES)
+def test_an_enum_is_checked_wherever_it_is_and_whatever_it_is_called(within, name):
+    old = user(within(role("ADMIN GUEST")))
+    assert is_accepted(old, user(within(role("ADMIN GUEST OWNER", name=name))), old)
+    assert not is_accepted(old, user(within(role("OWNER ADMIN GUEST", name=name))))
+
+
+def test_a_fields_enum_is_checked_against_one_that_shares_no_name_with_it():
+    assert not is_accepted(release("ADMIN GUEST"), user(role("RED BLUE", name="Color")))
+
+
+def test_aliases_and_combinations_of_flags_may_change():
+    assert is_accepted(release({"A": 1, "B": 2, "LATEST": 2}), release({"A": 1, "B": 2, "C": 3, "LATEST": 3}))
+    assert is_accepted(release({"A": 1, "B": 2, "ALL": 3}, enum.Flag),
+                       release({"A": 1, "B": 2, "C": 4, "ALL": 7}, enum.Flag))
+
+
+def test_the_value_of_a_removed_member_is_not_given_to_a_later_one():
+    assert not is_accepted(release("A B"), release("A"), release("A C"))
+
+
+@pytest.mark.parametrize("count", [5, 15, 40, 250])
+def test_an_enum_of_any_size_grows_and_is_rolled_back(count):
+    names = [f"MEMBER_{number}" for number in range(count * 2)]
+    first, longer, doubled = (release(names[:end]) for end in (count, count + 2, count * 2))
+    assert is_accepted(first, longer, first, doubled, longer, doubled) and is_accepted(longer, first)
+    values = {name: number for number, name in enumerate(names[:count], start=1)}
+    assert is_accepted(first, release({"NEW": 0} | dict(reversed(values.items()))), first)
+    renamed = release({"NEW": 1} | values)
+    assert is_accepted(first, renamed, first, renamed)
+    for changed in names[1:count], ["NEW", *names[1:count]], [names[1], names[0], *names[2:count]]:
+        assert not is_accepted(first, release(changed))
+
+
+def test_a_long_enum_whose_values_spell_their_names_may_change_freely_unless_it_swaps_them():
+    values = {f"COUNTRY_{number}": f"country_{number}" for number in range(250)}
+    first = release(values, enum.StrEnum)
+    assert is_accepted(first, release([*"ABCDEFGHIJ", *list(values)[::2]], enum.StrEnum), first)
+    assert not is_accepted(first, release(values | {"COUNTRY_1": "country_2", "COUNTRY_2": "country_1"}, enum.StrEnum))
+
+
+def test_many_enums_share_a_column_with_its_comment():
+    def settings(first):
+        enums = [first, *(role([f"CHOICE_{n}_{m}" for m in range(5)], name=f"Setting{n}") for n in range(12))]
+        return user(dataclasses.make_dataclass("Settings", [(f"field{n}", one) for n, one in enumerate(enums)]))
+
+    old = settings(role("A B"))
+    assert opened(old, settings(role("A B C D")), old, comment="x" * 100).columns[1].comment.startswith("x" * 100 + " {")
+    assert not is_accepted(old, settings(role("B A")))
+
+
+# -- on tables ---------------------------------------------------------------------------------------------------------
+Role, Longer, Shifted = role("ADMIN GUEST"), role("ADMIN GUEST OWNER"), role("OWNER ADMIN GUEST")
+SHIFT = "column 'role' stores the member (ADMIN as 1|OWNER as 3), but the class has OWNER = 1"
+
+
+def test_releases_run_side_by_side_and_a_renamed_member_is_accepted_with_the_advised_alias(place):
+    (old := place.start(first := user(Role))).insert(first(1, Role.ADMIN))
+    place.start(second := user(Longer)).insert(second(2, Longer.OWNER))
+    assert place.start(first).get_object(first, 1).role is Role.ADMIN
+    with pytest.raises(InvalidArgument, match="has 3, which does not fit"):
+        old.get_object(first, 2)
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        place.start(user(Shifted))
+    with pytest.raises(InvalidArgument, match="if ADMIN was renamed") as refused:
+        place.start(renamed := release("ROOT GUEST"))
+    scope = {"enum": enum}
+    alias = re.search("`(.*)`", refused.value.advice)[1]
+    exec(f"class Role(enum.Enum):\n ROOT = enum.auto()\n {alias}\n GUEST = enum.auto()", scope)
+    for cls, name in (user(scope["Role"]), "ROOT"), (renamed, "ROOT"), (first, "ADMIN"):
+        assert place.start(cls).get_object(cls, 1).role.name == name
+
+
+def test_a_member_that_a_long_record_needs_is_removed_as_advised(place):
+    values = {f"MEMBER_{number}": number for number in range(40)}
+    place.start(release(values))
+    del values["MEMBER_3"]
+    with pytest.raises(InvalidArgument, match="lacks or has changed") as refused:
+        place.start(release(values))
+    alterer = place.alterer()
+    eval("alterer." + re.search(r"(\w+\(.*\)) with the table's alterer", refused.value.advice)[1])
+    alterer.alter()
+    place.start(release(values))
+
+
+def test_each_read_and_write_checks_a_class_that_has_not_opened_the_table(place):
+    place.open(create=schema_of(user(Role), "id")).insert((1, 2))
+    users, shifted = place.open(), user(Shifted)
+    for call in (lambda: users.get_object(shifted, 1), lambda: users.to_objects(shifted),
+                 lambda: users.get(1).as_object(shifted), lambda: users.get_many([1])[0].as_object(shifted),
+                 lambda: users.get_range()[0].as_object(shifted), lambda: users.add_missing_columns(shifted),
+                 lambda: users.upsert(shifted(1, Shifted.GUEST)), lambda: users.new_insert(shifted(2, Shifted.GUEST)),
+                 lambda: users.insert_many([shifted(2, Shifted.GUEST)])):
+        with pytest.raises(InvalidArgument, match=SHIFT):
+            call()
+    assert users.to_rows() == [(1, 2)]
+
+
+def test_an_enum_in_the_key_is_checked(place):
+    place.start(user(Role), key=["id", "role"]).insert((1, 2))
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        place.start(user(Shifted), key=["id", "role"])
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        place.open().delete(user(Shifted)(1, Shifted.ADMIN))
+
+
+def test_add_missing_columns_records_the_members(place):
+    place.open(create=schema_of({"id": "int64 key", "role": "int8 not null"})).add_missing_columns(user(Role))
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        place.open().add_missing_columns(user(Shifted))
+
+
+@pytest.mark.parametrize("evolve", [False, True])
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_table_without_a_record_gets_it_at_its_first_opening(tmp_path, evolve, shared):
+    async def start(cls):
+        async with AsyncTablet.open(tmp_path, create=schema_of(cls, "id"), evolve=evolve, shared=shared) as users:
+            return (await users.get_object(cls, 1)).role
+
+    with Tablet.create(tmp_path, schema_of({"id": "int64 key", "role": "int64 not null"})) as table:
+        table.insert((1, 2))
+    assert asyncio.run(start(user(Role))) is Role.GUEST and asyncio.run(start(user(Longer))) is Longer.GUEST
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        asyncio.run(start(user(Shifted)))
+
+
+def test_the_names_of_a_field_come_last_in_a_comment_where_release_0_7_finds_them(place):
+    place.open(create=schema_of(user(Role), "id"))
+    assert place.start(user(Role)).schema.columns[1].comment \
+        == '{"enums":{"Role":{"ADMIN":1,"GUEST":2}}} {"fields": ["role"]}'
