@@ -152,13 +152,16 @@ class CsvReads:
             yield "comment", f"{dialect['comment']} begins a comment in {path}, up to the end of its line", "''"
         if dialect["quote"] == literal("'"):
             yield "quote", f"the apostrophes in {path} are quotes, and no part of its values", "'\"'"
+        if len(file.types) == 1 and (mark := re.match(r'[^"]*?([,;|\t])', lines[-1])):
+            yield "delim", f"{path} has only one column, because its lines differ in their fields", literal(mark[1])
         cells = [fold(cell.strip(' "')) for cell in lines[-1].split(delimiter)]
         # A header shows by a column's name, or by text above numbers or dates.
         names = {name for cell in cells if not _NUMBER.fullmatch(cell) for name in (cell, cell.replace(" ", "_"))}
         known = {*self.words, *(fold(column.name) for column in self.stored or ())} - {""}
         if dialect["header"] == "true" and names.isdisjoint(known) and (
                 {*file.types.values()} == {"VARCHAR"} or any(map(_NUMBER.fullmatch, cells))):
-            yield "header", f"the line {lines[-1]!r:.80} of {path} is a header, and no row", "false"
+            yield "header", f"the line {lines[-1]!r:.80} of {path} is a header, and no row", (
+                "false, or skip if it is a title")
 
     # -- values (G2, G3) -----------------------------------------------------------------------------------------------
     def _is_chosen(self, file: _File, name: str) -> bool:

@@ -60,6 +60,18 @@ def test_a_table_is_created_from_a_query_and_joined(client: kudu.Client) -> None
             sql.execute("create table v primary key (id) as select 1 id from t")
 
 
+def test_a_table_is_created_from_a_csv_file_without_a_guess(client: kudu.Client, tmp_path) -> None:
+    def create(cell: str) -> None:
+        (tmp_path / "f.csv").write_text(f"id,v\n1,{cell}\n")
+        client.sql(f"create table u primary key (id) as from '{tmp_path}/f.csv'", writable=True)
+
+    for cell, option in (("03/04/2026", "dateformat"), ("0.10000000000000000001", "types"), ("x\n#2", "comment")):
+        with pytest.raises(InvalidArgument, match=f"DuckDB guesses.*try: {option} = "):
+            create(cell)
+    create(f"{0.1:.18e}")
+    assert client.sql("from u").fetchall() == [(1, 0.1)]
+
+
 def test_rows_are_checked_for_a_table_named_new(client: kudu.Client) -> None:
     client.sql("alter table t rename to new", writable=True)
     assert client.sql("insert into new values (1, 1)", writable=True, check_first=True).fetchall() == [(1,)]

@@ -93,6 +93,13 @@ def test_a_guess_is_found_however_the_file_is_named(load, tmp_path, source):
         load("s", "a,x\nb,y\n", f"set variable file = 'f.csv'; insert into t (id, s) from {source}")
 
 
+def test_a_short_line_does_not_make_each_line_one_value(load):
+    text, statement = "id,s\n1,x\n2\n", "insert into t (id) select #1 from read_csv('f.csv', {})"
+    with pytest.raises(InvalidArgument, match=r"only one column.*otherwise delim = ','"):
+        load("s", text, statement.format(""))
+    assert load("s", text, statement.format("delim = ',', null_padding = true")) == [("1", None), ("2", None)]
+
+
 def test_a_pipe_is_examined_as_a_file_is(load):
     def piped(text):
         readable, writable = os.pipe()
