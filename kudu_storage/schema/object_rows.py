@@ -77,9 +77,10 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
                 values[name] = value
                 if column is not None:
                     written.append((field, column, value))
-    for field in fields_with_enums(type(record)):
+    cls: Any = type(record)
+    for field in fields_with_enums(cls):
         if (name := column_of(field, schema)) in values and (position := schema.find(name)) is not None:
-            check_members(type(record), field.name, name, schema.columns[position].comment)
+            check_members(cls, field.name, name, schema.columns[position].comment)
     if only is not None and not only:
         return values
     try:

@@ -72,7 +72,7 @@ def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[t
 
 
 def include_columns_of(cls: type, scanner: Any) -> None:
-    """Add the stored columns of a class to a scanner's projection. One that has begun keeps it, and is refused later."""
+    """Add the stored columns of a class to a scanner's projection. If it has begun, its rows are refused later."""
     from kudu_storage.schema.object_reading import unread_columns
 
     names, stored = scanner.schema.names, scanner._source().names

@@ -75,7 +75,7 @@ PLACES = {
     "tuple": lambda cls: tuple[role("X Y", name="Other"), cls],
     "dataclass": lambda cls: list[dataclasses.make_dataclass("Grant", [("role", cls | None)])],
     "model": lambda cls: pydantic.create_model("Grant", other=role("X Y", name="Other"), roles=set[cls]),
-    "typed dict": lambda cls: TypedDict("Grant", {"role": NotRequired[cls]}),       # noqa: UP013
+    "typed dict": lambda cls: TypedDict("Grant", {"role": NotRequired[cls]}),
     "deque": lambda cls: pydantic.create_model("Grant", roles=collections.deque[cls]),
 }
 
@@ -128,7 +128,8 @@ def test_many_enums_share_a_column_with_its_comment():
         return user(dataclasses.make_dataclass("Settings", [(f"field{n}", one) for n, one in enumerate(enums)]))
 
     old = settings(role("A B"))
-    assert opened(old, settings(role("A B C D")), old, comment="x" * 100).columns[1].comment.startswith("x" * 100 + " {")
+    table = opened(old, settings(role("A B C D")), old, comment="x" * 100)
+    assert table.columns[1].comment.startswith("x" * 100 + " {")
     assert not is_accepted(old, settings(role("B A")))
 
 

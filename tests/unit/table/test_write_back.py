@@ -112,8 +112,8 @@ def in_async_list(tablet, record):
     asyncio.run(write())
 
 
-UPDATES = [Tablet.update, Tablet.update_ignore, in_list, in_session, in_transaction, in_batch, in_asyncio, in_async_list,
-           in_async_transaction]
+UPDATES = [Tablet.update, Tablet.update_ignore, in_list, in_session, in_transaction, in_batch, in_asyncio,
+           in_async_list, in_async_transaction]
 
 
 @every_class

@@ -20,7 +20,7 @@ from support.waiting import WAIT_S, wait_until
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
 from kudu_storage.embedded.tablet import SharedTablet
-from kudu_storage.errors import DiskError, InvalidArgument, WrongType
+from kudu_storage.errors import DiskError, WrongType
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.wal import log_directory
 
