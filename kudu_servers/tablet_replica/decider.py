@@ -9,6 +9,8 @@ D2  A round is proposed as one batch, which the member appends or rejects as a w
     at once, in the term and with the schema for which it was made, is discarded together with all later ones.
 D3  Each decision is logged with its verdicts, even if it changes no row, and the response is built from the log. So a
     deposed leader gives no verdict, and every replica has the same response for a retry (proposer.L2).
+D4  A statement that finds a row changed may hold the tablet (table/row_changes.C4). Its write then ends the round, and
+    the queue waits for its next write, which goes first.
 Runs on one loop's thread, except that the apply pool decides rounds that are large or must read from disk.
 """
 from __future__ import annotations
@@ -32,7 +34,8 @@ from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 from kudu_storage.local_replica.replicated import Projection, Proposal
 from kudu_storage.local_replica.replicated.admission import Admission
 from kudu_storage.local_replica.replicated.store import ReplicaStore
-from kudu_storage.table.wire_conditions import parse_conditions, verdicts_field
+from kudu_storage.table.conditions import Conditions, ExpectedRows, expected_rows_in
+from kudu_storage.table.wire_conditions import parse_conditions, parse_expected_rows, verdicts_field
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.writes.resolver import KeptRows, Resolver
 
@@ -60,10 +63,11 @@ class _Rewrite(NamedTuple):
 class _Round(NamedTuple):
     decided: list[_Rewrite | Exception | None]      # None stands for a plain write, which is logged as it is.
     kept: KeptRows | None
+    holding: ExpectedRows | None = None             # of the last write (D4)
 
 
 class Decider:
-    """The queue of a tablet's undecided writes. `proposer.is_deciding` is set while it is not empty."""
+    """The queue of a tablet's undecided writes. `proposer.is_deciding` is set while it is not empty, or is held."""
 
     def __init__(self, shared: Shared, store: ReplicaStore, member: Member, proposer: ProposerBase) -> None:
         self._shared, self._store, self._member, self._proposer = shared, store, member, proposer
@@ -73,15 +77,20 @@ class Decider:
         self._in_pool: asyncio.Future[None] | None = None
         self._kept: KeptRows | None = None          # of the last round that was proposed as a whole
         self._kept_for: Admission | None = None
+        self._hold: tuple[int, asyncio.TimerHandle] | None = None       # the holder, and the hold's expiry
 
     def add(self, write: Proposal, outcome: Outcome, size_bytes: int, timeout_s: float | None) -> None:
         """Queue a write that is not checked yet, or raise TabletRefusal."""
-        if self._queued_bytes > QUEUED_BYTES_MAX:
+        is_awaited = self._hold is not None and (expected := parse_expected_rows(write.conditions)) is not None \
+            and expected.holder == self._hold[0]
+        if self._queued_bytes > QUEUED_BYTES_MAX and not is_awaited:
             raise responses.throttled(f"rejecting write request: over {QUEUED_BYTES_MAX} bytes of writes wait for "
                                       "their conditions to be checked")
-        self._queue.append(_Queued(write, outcome, size_bytes, timeout_s))
+        self._queue.insert(0 if is_awaited else len(self._queue), _Queued(write, outcome, size_bytes, timeout_s))
         self._queued_bytes += size_bytes
-        if not self._proposer.is_deciding:
+        if is_awaited:
+            self._end_hold()
+        elif not self._proposer.is_deciding:
             self._proposer.is_deciding = True
             self.wake()
 
@@ -93,6 +102,7 @@ class Decider:
 
     def fail_all(self, error: Exception) -> None:
         """Reject the queued writes. None of them was proposed."""
+        self._end_hold()
         while self._queue:
             self._pop().outcome.set_exception(error)
 
@@ -107,13 +117,19 @@ class Decider:
         self._proposer.is_deciding = bool(self._queue)
         return queued
 
+    def _end_hold(self) -> None:
+        if self._hold is not None:
+            self._hold[1].cancel()
+            self._hold, self._proposer.is_deciding = None, bool(self._queue)
+            self.wake()
+
     def _poll(self) -> None:
         self._is_polling = False
         self.wake()
 
     def _begin_round(self) -> None:
         self._is_due = False
-        if not self._queue or self._in_pool is not None:
+        if not self._queue or self._in_pool is not None or self._hold is not None:
             return
         if not self._is_polling:
             self._is_polling = True
@@ -166,7 +182,10 @@ class Decider:
     def _propose_round(self, round_: _Round) -> None:
         is_whole = all(self._settle(self._pop(), one) for one in round_.decided)
         self._kept = round_.kept if is_whole else None
-        if self._queue:
+        if is_whole and (holding := round_.holding) is not None:
+            self._hold = holding.holder, self._shared.loop.call_later(holding.hold_ms / 1000, self._end_hold)
+            self._proposer.is_deciding = True
+        elif self._queue:
             self.wake()
 
     def _settle(self, queued: _Queued, decided: _Rewrite | Exception | None) -> bool:
@@ -200,6 +219,7 @@ def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exceptio
             continue
         operations, indirect = write.operations()
         decision = rewrite = None
+        conditions: Conditions | None = None
         if write.conditions is not None or version_column_id is not None:
             try:
                 conditions, atomic = parse_conditions(write.conditions) if write.conditions else (None, False)
@@ -213,6 +233,11 @@ def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exceptio
         size_bytes += write.size_bytes
         if decided and size_bytes > BATCH_BYTES_MAX:
             break
-        resolver.note(write, operations, indirect, projection, decision, write.auto_counter)
         decided.append(rewrite)
+        if decision is None or (expected := expected_rows_in(conditions)) is None:
+            resolver.note(write, operations, indirect, projection, decision, write.auto_counter)
+        elif expected.hold_ms and decision.values:
+            return _Round(decided, None, expected)
+        else:
+            resolver.note(write, decision.rows, indirect, projection)
     return _Round(decided, resolver.rows_to_keep())

@@ -35,7 +35,7 @@ ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 # and our own flags for ChangeService, descending scans, conditional writes and reads at the leader.
 _ADMIN_FEATURES: Final = (1, 2, 3, 6)
 _DATA_FEATURES: Final = (*_ADMIN_FEATURES, 5, pb.WatchTabletsRequestPB.FEATURE, pb.ScanOrderPB.DESCENDING_SCANS,
-                         pb.WriteConditionsPB.CONDITIONAL_WRITES, pb.LeaderReadPB.LEADER_READS)
+                         *pb.WriteConditionsPB.Feature.values(), pb.LeaderReadPB.LEADER_READS)
 _NO_TRANSACTIONS: Final = "this server does not support multi-row transactions"
 _log = logging.getLogger(logger_name(__name__))
 _Fill = Callable[[Any, Any], Awaitable[None]]

@@ -303,7 +303,7 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
                                   timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:
-        return self.scan(change.predicates, change.key_names)._for_change(timeout)._batches(lambda block: block)
+        return self.scan(change.predicates, change.read.names)._for_change(timeout)._batches(lambda block: block)
 
     async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None,
                         linearizable: bool) -> list[Row | None]:

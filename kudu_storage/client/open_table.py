@@ -16,7 +16,7 @@ from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import InvalidArgument, KuduTimedOut
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import Changes
@@ -137,6 +137,9 @@ class OpenTable:
         if type(record) is Changes:
             operation._changes = record
         return operation
+
+    def _timeout_error(self, text: str) -> Exception:
+        return KuduTimedOut(f"Timed out: {text}", status="Timed out", code=14)
 
     def _new_batch(self, schema: Schema) -> RowBatch:
         return self.info.empty_batch.empty_copy()

@@ -1,19 +1,17 @@
 """Per-row errors of a write response, with the keys of the rejected rows. Pure."""
 from __future__ import annotations
 
-from array import array
 from collections.abc import Sequence
 
 from kudu_storage._native.applying.commit_writer import FailedRow
 from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import Router
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.client.cluster.writer import NOT_APPLIED, Refused, Written
 from kudu_storage.errors import ConditionFailed, RowError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import decode_row_operations
-from kudu_storage.table.conditions import values_of
+from kudu_storage.table.conditions import expected_rows_in, operations_at, values_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 
@@ -26,8 +24,10 @@ def refused_rows(table: TableInfo, batch: RowBatch, refused: Sequence[Refused], 
 
 
 def conditions_of(operations: RowRequest) -> BatchConditions | None:
+    if (expected := expected_rows_in(operations.conditions)) is not None and not expected.columns:
+        return None     # Every server reports the rows that no longer exist.
     if operations.conditions or operations.is_atomic:
-        return BatchConditions(operations.conditions, operations.is_atomic)
+        return BatchConditions(operations.conditions, operations.is_atomic, operations.batch)
     return None
 
 
@@ -58,8 +58,5 @@ def _keys_of(table: TableInfo, batch: RowBatch, positions: Sequence[int]) -> lis
     """Return the encoded keys of these operations. They are empty if the table has an auto-incrementing column."""
     if not positions or table.given_key_count < table.schema.key_column_count:
         return [b""] * len(positions)
-    takes_all = Router(table.given_key_count, (), [(b"", b"", (), (0,))])
-    (part,), _ = takes_all.split(batch, memoryview(array("q", positions)))
-    operations = decode_row_operations(bytes(part.rows_data), bytes(part.indirect_data), table.client_schema,
-                                       table.client_schema)
+    operations = decode_row_operations(*operations_at(batch, positions), table.client_schema, table.client_schema)
     return [encode_key(table.schema, operation.key_cells(table.schema), bytes_max=None) for operation in operations]

@@ -89,7 +89,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
         return type(self)(client, client.run(self._add_missing_columns(client.cluster, columns, timeout)))
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
-        return self.scan(change.predicates, change.key_names)._for_change(timeout)
+        return self.scan(change.predicates, change.read.names)._for_change(timeout)
 
     # -- reading -------------------------------------------------------------------------------------------------------
     def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0,

@@ -84,7 +84,8 @@ class TabletCatalog:
 
     def open_for_writing(self, name: str) -> Target:
         tablet = self._tablet
-        return Target(self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"), self._trial_target)
+        return Target(tablet, None, self.open(name), functools.partial(tablet.apply_arrow, on_error="collect"),
+                      self._trial_target)
 
     def _trial_target(self, op: RowOp) -> TrialTarget:
         """A guest of a shared tablet goes by its own options, which should be the owner's too."""

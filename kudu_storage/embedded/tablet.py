@@ -40,7 +40,7 @@ from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
-from kudu_storage.embedded.write_path import write_operations, write_row
+from kudu_storage.embedded.write_path import write_request, write_row
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -70,7 +70,7 @@ from kudu_storage.table.methods import BlockingTable
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.predicates import Column
+from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
@@ -576,9 +576,9 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         backend = self._backend
-        if not operations.is_atomic:
-            return write_operations(backend, operations, timeout)
         with backend.limited(timeout):
+            if not operations.is_atomic:
+                return write_request(backend.writer(), operations, seconds(timeout))
             while True:
                 try:
                     with self.transaction(timeout=timeout) as transaction:
@@ -596,12 +596,13 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         return self._writable.write_arrow(data, text(op, "op", '"upsert", "insert" and the like'), seconds(timeout),
                                           bounded(error_limit, "the number of errors to keep"), **hooks)
 
-    def _change(self, what: str, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
-        with self._writable_for(what).limited(timeout):
-            return super()._change(what, lambda _: change_of(self._backend.schema), timeout)
+    def _change(self, op: RowOp, where: Predicates, values: Mapping[str, Any] | None, timeout: Duration | None,
+                schema: Schema | None = None) -> int:
+        with self._writable_for(f"{op.name.lower()}_where()").limited(timeout):
+            return super()._change(op, where, values, timeout, self._backend.schema)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
-        return self.scan(change.predicates, change.key_names)
+        return self.scan(change.predicates, change.read.names)
 
     # -- changing the schema -------------------------------------------------------------------------------------------
     def new_table_alterer(self) -> TableAlterer:

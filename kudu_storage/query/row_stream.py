@@ -1,7 +1,7 @@
 """Turns the result of a running query into a table's rows, a batch at a time. Every failure says how far they got."""
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RowErrors
@@ -29,9 +29,9 @@ class RowStream:
         self._failure: BaseException | None = None
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        return import_pyarrow().RecordBatchReader.from_batches(self.schema, self._read()).__arrow_c_stream__()
+        return import_pyarrow().RecordBatchReader.from_batches(self.schema, iter(self)).__arrow_c_stream__()
 
-    def _read(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[Any]:
         try:
             for batch in self._batches:
                 self._check_interrupt()
@@ -42,6 +42,10 @@ class RowStream:
         except BaseException as error:      # Arrow's C interface would keep only its text
             self._failure = error
 
+    @property
+    def has_failed(self) -> bool:
+        return self._failure is not None
+
     def take_failure(self) -> BaseException | None:
         """Return what ended the stream early, if anything. A failure of the query is a `duckdb.Error`."""
         failure, self._failure = self._failure, None
@@ -50,13 +54,16 @@ class RowStream:
         return failure
 
 
-def rows_of_query(reader: Any, columns: Mapping[int, ColumnSchema], key_count: int,
+def rows_of_query(reader: Any, columns: Mapping[int, ColumnSchema], given: Collection[int],
                   converter: Converter) -> tuple[Any, Iterator[Any]]:
-    """Return the schema and the batches for a result whose columns are the table's, by place. Raises WrongType."""
+    """Return the schema and the batches for a result whose columns are the table's, by place. Raises WrongType.
+
+    The columns at the places in `given` were read from the table, and are not converted.
+    """
     arrow = import_pyarrow()
 
     def converted(arrays: Sequence[Any]) -> list[Any]:
-        return [arrays[place] if place < key_count else converter.convert(arrays[place], column)
+        return [arrays[place] if place in given else converter.convert(arrays[place], column)
                 for place, column in columns.items()]
 
     empty = converted([arrow.nulls(0, kind) for kind in reader.schema.types])

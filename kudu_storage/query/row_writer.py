@@ -2,14 +2,20 @@
 
 O1  A write reads its rows with one query, so at one snapshot, which has none of the rows that it writes.
 O2  That query is bound once and run once, so its input may be a pipe. Its types are known only from its result.
+O3  A statement that reads the rows that it writes is checked (checked_writes.py). Only the rows that other writers have
+    changed meanwhile need another run.
 """
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from kudu_storage.errors import Unsupported
+from kudu_storage.process.extras import import_pyarrow
+from kudu_storage.query.checked_writes import CheckedWrites
 from kudu_storage.query.csv_guesses import CsvReads
 from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
@@ -26,8 +32,8 @@ from kudu_storage.query.row_stream import (
     rows_of_values,
     write_rows,
 )
-from kudu_storage.query.single_run import ROW
-from kudu_storage.query.source import Target, WritableCatalog
+from kudu_storage.query.single_run import ROW, names_pipe
+from kudu_storage.query.source import Sink, Target, WritableCatalog
 from kudu_storage.query.sql_text import SqlStatement, fold, script_of
 from kudu_storage.query.syntax import Query
 from kudu_storage.query.write_checks import check_rows, spool
@@ -39,6 +45,7 @@ if TYPE_CHECKING:
     from kudu_storage.query.connection import SqlConnection
 
 _BATCH_ROWS: Final = 16_384
+_RERUNS_S: Final = 30.0
 _WITHOUT_NUMBERS: Final = ("BINARY", "BOOL", "DATE", "STRING", "UNIXTIME_MICROS", "VARCHAR")
 # A condition that fails a query for a row that would reach the Converter wrongly: DuckDB exports a UHUGEINT to Arrow as
 # a signed number. For other types it is true before the query runs.
@@ -56,13 +63,51 @@ class RowWriter:
         self._check_interrupt, self._find_table = check_interrupt, find_table
 
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
-        target = self._catalog.open_for_writing(parsed.table)
-        query = row_query(parsed, self._schema(target))
+        target, reads_itself = self._catalog.open_for_writing(parsed.table), self._reads_itself(parsed.table)
+        query = row_query(parsed, self._schema(target), reads_itself=reads_itself, is_retry=False)
+        has_pipe, deadline = names_pipe(self._statement, values), time.monotonic() + _RERUNS_S
+
+        def again(write: Callable[[RowStream], None]) -> None:
+            if has_pipe:
+                raise Unsupported("other writers have changed some of the statement's rows, and its pipe cannot be "
+                                  "read again for them", advice="CREATE TEMP TABLE ... AS for the pipe's rows")
+            retry = row_query(parsed, self._schema(target), reads_itself=reads_itself, is_retry=True)
+            with self._rows(parsed, target, retry, values, is_retry=True) as (schema, batches):
+                write(rows := RowStream(schema, batches, self._check_interrupt))
+            if (failure := rows.take_failure()) is not None:
+                raise failure
+
+        while True:
+            checked = None
+            if isinstance(parsed, Change) or (parsed.operation == "upsert" and reads_itself):
+                checked = CheckedWrites(self._connection, target, parsed.operation,
+                                        [column.name for column in query.read], again)
+            with self._rows(parsed, target, query, values) as rows:
+                row_count = self._deliver(parsed, target, target.write if checked is None else checked.write, query,
+                                          *rows)
+            # A statement that has lost all its rows to other writers begins again, since its subquery may find others.
+            if row_count or not (checked and checked.missed_count and reads_itself) or has_pipe \
+                    or time.monotonic() > deadline:
+                return row_count
+
+    def _reads_itself(self, table: str) -> bool:
+        """Whether the statement may read its table a second time, also through a view or a macro."""
+        tokens, database = self._statement.tokens, self._connection._database
+        uses = [token for token, after in zip(tokens, [*tokens[1:], tokens[0]], strict=True)
+                if token.kind in ("word", "name") and fold(token.text) == fold(table) and after.word != "."]
+        return len(uses) > 1 or (fold(table) in database.stored_names
+                                 and not self._statement.words.isdisjoint(database.definitions.opaque_names))
+
+    @contextmanager
+    def _rows(self, parsed: Insert | Change, target: Target, query: RowQuery, values: Mapping[str, object], *,
+              is_retry: bool = False) -> Iterator[tuple[Any, Iterator[Any]]]:
+        """Run the query, and yield the Arrow schema and the batches of its rows."""
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
         has_binary = any(column.type.name == "BINARY" for column in converted)
-        with self._running(query.text, values, converted, WITH_UUID_FLAGS if has_binary else "*") as reader:
-            return self._write(parsed, target, query, TypedUuids(reader) if has_binary else reader, converter)
+        with self._running(query.text, values, converted, WITH_UUID_FLAGS if has_binary else "*",
+                           is_retry=is_retry) as reader:
+            yield self._converted(parsed, target, query, TypedUuids(reader) if has_binary else reader, converter)
 
     def create_and_fill(self, table: str, text: str, values: Mapping[str, object],
                         create: Callable[[Any], bool]) -> int | None:
@@ -75,7 +120,9 @@ class RowWriter:
                 target, insert = self._catalog.open_for_writing(table), Insert(table, "insert", text, is_by_name=True)
                 given = [column for column in self._schema(target) if not column.auto_incrementing]
                 is_numbered = AUTO_INCREMENTING_NAME in reader.schema.names     # a match by position leaves that out
-                return self._write(insert, target, RowQuery(text, given if is_numbered else None), reader, converter)
+                query = RowQuery(text, given if is_numbered else None)
+                return self._deliver(insert, target, target.write, query,
+                                     *self._converted(insert, target, query, reader, converter))
             except BaseException as error:
                 add_outcome(error, f"the new table {table!r} remains")
                 raise
@@ -92,12 +139,12 @@ class RowWriter:
 
     @contextmanager
     def _running(self, text: str, values: Mapping[str, object], stored: Collection[ColumnSchema] | None,
-                 selected: str = "*") -> Iterator[Any]:
+                 selected: str = "*", *, is_retry: bool = False) -> Iterator[Any]:
         """Yield a `pyarrow.RecordBatchReader` of the query's result (O2). `stored` is None for a new table."""
         connection = self._connection
         has_numbers = stored is None or any(column.type.name not in _WITHOUT_NUMBERS for column in stored)
         with ExitStack() as stack:
-            with _before_writing():
+            with nullcontext() if is_retry else _before_writing():
                 if may_be_rounded(self._statement, values):
                     with suppress(RecursionError, LookupError):     # a tree is too deep, or lacks a field (syntax.X1)
                         text = with_exact_inputs(
@@ -135,37 +182,44 @@ class RowWriter:
             reads.check(read)
         return text, values_of(text)
 
-    def _write(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
-               converter: Converter) -> int:
+    def _converted(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
+                   converter: Converter) -> tuple[Any, Iterator[Any]]:
         converter.text_names = {one.name for one in target.source.schema if one.type.name in ("STRING", "VARCHAR")}
+        read = dict(enumerate(query.read, len(reader.schema) - len(query.read)))
         if query.cells is not None:
             schema, batches = rows_of_values(reader, query.columns or (), query.cells, converter)
         else:
             columns = matched_columns(parsed, query, self._schema(target), reader.schema.names)
-            schema, batches = rows_of_query(reader, columns, query.key_count, converter)
-        # With strings_as_binary, text is copied whatever its bytes are (rows/arrow_rows.A5).
+            schema, batches = rows_of_query(reader, columns | read, {*range(query.key_count), *read}, converter)
+        # Cells that were read, and text with strings_as_binary, are copied whatever they are (rows/arrow_rows.A5).
         for place, field in enumerate(schema):
             if field.name in converter.text_names and "binary" in str(field.type):
                 schema = schema.set(place, field.with_metadata({STORED_TYPE: "STRING"}))
-        return interruptible(lambda: self._deliver(parsed, target, schema, batches), self._connection)
+            elif place in read:
+                schema = schema.set(place, field.with_metadata({STORED_TYPE: read[place].type.name}))
+        return schema, batches
 
-    def _deliver(self, parsed: Insert | Change, target: Target, schema: Any, batches: Iterator[Any]) -> int:
+    def _deliver(self, parsed: Insert | Change, target: Target, sink: Sink, query: RowQuery, schema: Any,
+                 batches: Iterator[Any]) -> int:
         connection, mode = self._connection, self._connection._writing
 
         def check(keep: Callable[[Any], object]) -> int:
+            written = import_pyarrow().schema(list(schema)[:len(schema) - len(query.read)])
             with _before_writing():
-                return check_rows(schema, batches, parsed.table, target, parsed.operation, connection,
+                return check_rows(written, batches, parsed.table, target, parsed.operation, connection,
                                   self._check_interrupt, keep)
 
-        if mode.dry_run:
-            return check(lambda batch: None)
-        with ExitStack() as stack:
-            if mode.check_first:
-                kept = stack.enter_context(spool(schema, may_spill=connection._database.may_spill))
-                check(kept.add)
-                batches = kept.batches()
-            return write_rows(RowStream(schema, batches, self._check_interrupt), target.write, parsed.operation,
-                              is_checked=mode.check_first)
+        def deliver() -> int:
+            if mode.dry_run:
+                return check(lambda batch: None)
+            with ExitStack() as stack:
+                if mode.check_first:
+                    kept = stack.enter_context(spool(schema, may_spill=connection._database.may_spill))
+                    check(kept.add)
+                rows = RowStream(schema, kept.batches() if mode.check_first else batches, self._check_interrupt)
+                return write_rows(rows, sink, parsed.operation, is_checked=mode.check_first)
+
+        return interruptible(deliver, connection)
 
 
 @contextmanager

@@ -121,6 +121,8 @@ class Catalog(Protocol):
 class Target(NamedTuple):
     """A table that a statement writes to. `destination` tells a dry run which rows the table would reject."""
 
+    table: Any                  # a blocking table
+    timeout_s: float | None     # of each of its requests
     source: Source
     write: Sink
     destination: Callable[[RowOp], TrialTarget]

@@ -53,7 +53,10 @@ def spool(schema: Any, *, may_spill: bool) -> Iterator[Spool]:
 
 def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, operation: str,
                connection: SqlConnection, check_interrupt: Callable[[], None], keep: Callable[[Any], object]) -> int:
-    """Return the number of rows, and give each batch to `keep`. Raises what writing them now would raise."""
+    """Return the number of rows, and give each batch to `keep`. Raises what writing them now would raise.
+
+    The batches may have further columns after those of `schema`.
+    """
     columns = target.source.schema
     sets_immutable = any(column.immutable and column.name in schema.names for column in columns)
     has_new_keys = (operation == "upsert" and sets_immutable) or (
@@ -65,7 +68,7 @@ def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, 
             keep(batch)
             if has_new_keys:
                 keys.append(batch.select(columns.primary_keys()))
-            yield batch
+            yield batch.select(range(len(schema)))
 
     rows, report = RowStream(schema, noted(), check_interrupt), WriteReport(0)
     for so_far in try_stream(rows, columns, KINDS[operation], target.destination(KINDS[operation]), _ERRORS_MAX):

@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.containers import copied_containers
+from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import coroutine_function, start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
@@ -319,9 +320,9 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
 
     @coroutine_function
     def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> Coroutine[Any, Any, int]:
-        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic."""
+        """Delete the rows that match the predicates, and return their number. This is not atomic."""
         where = copied_containers(where)
-        return self._in_turn(lambda: self._change(lambda schema: RowChange.deleting(schema, where), timeout), timeout)
+        return self._in_turn(lambda: self._change(RowOp.DELETE, where, None, timeout), timeout)
 
     @coroutine_function
     def update_where(self, where: Predicates, values: Mapping[str, Any], *,
@@ -329,8 +330,7 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`."""
         where = copied_containers(where)
         values = copied_containers(dict(values)) if isinstance(values, Mapping) else values
-        return self._in_turn(lambda: self._change(lambda schema: RowChange.updating(schema, where, values), timeout),
-                             timeout)
+        return self._in_turn(lambda: self._change(RowOp.UPDATE, where, values, timeout), timeout)
 
     async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: Duration | None, error_limit: int,
                            former_names: dict[str, str]) -> WriteReport:
@@ -350,12 +350,15 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
         is_inherited = getattr(self.apply_arrow, "__code__", None) is AsyncTableMethods.apply_arrow.__code__
         return self._in_turn(write, timeout) if is_inherited else call_override()
 
-    async def _change(self, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
-        change = change_of(self._write_schema)
-        async with contextlib.aclosing(self._scan_keys(change, timeout)) as keys:
+    async def _change(self, op: RowOp, where: Predicates, values: Mapping[str, Any] | None,
+                      timeout: Duration | None) -> int:
+        change = RowChange(self, self._write_schema, op, where, values, timeout_s := seconds(timeout))
+        async with contextlib.aclosing(self._scan_keys(change, timeout)) as blocks:
             with change.running():
-                async for block in keys:
-                    change.add(await self._write_arrow(change.frame([block]), change.kind, timeout, ERROR_LIMIT))
+                async for block in blocks:
+                    requests = change.write([block])
+                    while (request := await in_thread(next, requests, None)) is not None:
+                        change.note(request, await self._write_queue().send(request, timeout_s))
         return change.row_count
 
     @coroutine_function

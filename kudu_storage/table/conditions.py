@@ -3,10 +3,13 @@ from __future__ import annotations
 
 import copy
 import math
-from collections.abc import Mapping, Sequence
+from array import array
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.applying.decisions import cell_value, is_number
+from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows.router import Router
 from kudu_storage.common.arguments import items
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb
@@ -14,6 +17,7 @@ from kudu_storage.schema.cell_rules import fitting_value
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.records import key_by_name
+from kudu_storage.schema.row_codec import given_operations
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 # Pairs of a column's index in the writer's schema and a raw cell, which is None for NULL.
@@ -28,8 +32,48 @@ class Condition(NamedTuple):
     increments: bool = False
 
 
-Conditions = Mapping[int, Condition]        # by the number of the operation in its write
+class ExpectedRows(NamedTuple):
+    """The conditions of all operations of a write, in bulk. conditional_writes.proto explains the fields."""
+
+    columns: Sequence[int]
+    rows: bytes
+    indirect: bytes
+    hold_ms: int = 0
+    holder: int = 0
+
+    def cells(self, schema: Schema) -> list[dict[int, bytes | None]]:
+        """Return the key and the expected cells of each row, by column."""
+        return [cells for _, cells in given_operations(self.rows, self.indirect, schema)]
+
+    def one_by_one(self, schema: Schema) -> dict[int, Condition]:
+        """Return the form that a leader of release 0.7 checks."""
+        return {number: Condition(tuple((column, cells[column]) for column in self.columns))
+                for number, cells in enumerate(self.cells(schema)) if self.columns}
+
+    def at(self, batch: RowBatch, positions: Iterable[int]) -> ExpectedRows:
+        """Return the conditions of some of the batch's operations."""
+        rows, indirect = operations_at(batch.restored(batch.count, self.rows, self.indirect), positions)
+        return self._replace(rows=rows, indirect=indirect)
+
+
+# A Condition by the number of the operation in its write, or only an ExpectedRows under EVERY_ROW.
+Conditions = Mapping[int, Any]
+EVERY_ROW: Final = -1
 INCREMENT: Final = Condition(increments=True)
+# The longest time for which a leader delays other writes for a statement (row_changes.C4).
+HOLD_MS_MAX: Final = 1000
+_TAKES_ALL: Final = Router(0, (), [(b"", b"", (), (0,))])
+
+
+def expected_rows_in(conditions: Conditions | None) -> ExpectedRows | None:
+    return conditions.get(EVERY_ROW) if conditions else None
+
+
+def operations_at(batch: RowBatch, positions: Iterable[int]) -> tuple[bytes, bytes]:
+    """Return the rows and the indirect data of one or more operations, whose positions are ascending."""
+    (part,), _ = _TAKES_ALL.split(batch, positions if isinstance(positions, memoryview)
+                                  else memoryview(array("q", positions)))
+    return bytes(part.rows_data), bytes(part.indirect_data)
 
 
 def expectation(schema: Schema, expect: Mapping[str, Any]) -> Condition:

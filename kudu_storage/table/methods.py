@@ -10,6 +10,7 @@ from types import FunctionType
 from typing import Any, Final, Literal, Protocol, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors
 from kudu_storage.schema.origins import Source
@@ -311,30 +312,34 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
         return report.rows if on_error == "raise" else report
 
     def delete_where(self, where: Predicates, *, timeout: Duration | None = None) -> int:
-        """Delete the rows that match the predicates at a snapshot, and return their number. This is not atomic.
+        """Delete the rows that match the predicates, and return their number. This is not atomic.
+
+        A row that another writer changes meanwhile is deleted only if it still matches.
 
         Args:
             where: A predicate, several joined by `&`, or a list of them that is not empty.
-            timeout: As for `apply_arrow()`.
+            timeout: For each batch of rows, and for the retries of a batch.
 
         Raises:
             InvalidArgument: An argument does not fit the table. No row was changed.
             KuduStorageError: The scan or a write has failed. Some rows may be changed, and the call can be repeated.
         """
-        return self._change("delete_where()", lambda schema: RowChange.deleting(schema, where), timeout)
+        return self._change(RowOp.DELETE, where, None, timeout)
 
     def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration | None = None) -> int:
         """Set columns of the matching rows to the values of a dict by column name. Otherwise like `delete_where()`.
 
         Key columns and immutable columns cannot be updated.
         """
-        return self._change("update_where()", lambda schema: RowChange.updating(schema, where, values), timeout)
+        return self._change(RowOp.UPDATE, where, values, timeout)
 
-    def _change(self, what: str, change_of: Callable[[Schema], RowChange], timeout: Duration | None) -> int:
-        """`what` names the public method, for the error of a read-only table."""
-        change = change_of(self._write_schema)
+    def _change(self, op: RowOp, where: Predicates, values: Mapping[str, Any] | None, timeout: Duration | None,
+                schema: Schema | None = None) -> int:
+        change = RowChange(self, schema or self._write_schema, op, where, values, seconds(timeout))
         with self._scan_keys(change, timeout) as scanner, change.running():
-            return change.add(self._write_arrow(change.frame(scanner.blocks()), change.kind, timeout, ERROR_LIMIT))
+            for request in change.write(scanner.blocks()):
+                change.note(request, self._write_operations(request, timeout))
+        return change.row_count
 
 
 def arrow_operation(op: str, on_error: OnError, former_names: dict[str, str]) -> str:

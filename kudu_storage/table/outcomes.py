@@ -49,6 +49,5 @@ def error_of_row(schema: Schema, code: int, operation: str, key: Sequence[bytes]
 
 
 def with_verdicts(failures: Iterable[FailedRow], verdicts: Iterable[FailedRow]) -> list[FailedRow]:
-    """Return the rows that the applier has rejected, with the leader's reasons for those that it had rejected first."""
-    by_number = {verdict.number: verdict for verdict in verdicts}
-    return [by_number.get(failure.number, failure) for failure in failures]
+    """Return all rows that the leader has rejected, with its reasons, and the others that the applier has listed."""
+    return sorted({failure.number: failure for failure in (*failures, *verdicts)}.values())

@@ -6,12 +6,12 @@ from typing import Any, NoReturn, Protocol, Self
 
 from kudu_storage._native.rows.request import UNSET, RowBatch
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
+from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout, WrongType
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.records import is_object
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import INCREMENT, Condition, increment_record
+from kudu_storage.table.conditions import INCREMENT, increment_record
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.predicates import Predicates
 
@@ -27,7 +27,7 @@ class RowRequest:
     def __init__(self, batch: RowBatch, schema: Schema, *, is_atomic: bool = False) -> None:
         self.batch, self.schema, self.is_atomic = batch, schema, is_atomic
         self.kinds: list[int] = []
-        self.conditions: dict[int, Condition] = {}      # by position
+        self.conditions: dict[int, Any] = {}            # see Conditions
         self.changes: dict[int, Changes] = {}           # of objects that were read, by position
         self.members: list[WriteOperation] = []         # only if it is atomic, for a tablet's transaction
 
@@ -150,6 +150,9 @@ class TableBase[AnyScanner: ConfigurableScanner, Done, Sums]:
 
     def _new_batch(self, schema: Schema) -> RowBatch:
         raise NotImplementedError
+
+    def _timeout_error(self, text: str) -> Exception:
+        return WaitTimeout(text)
 
     # -- writing a row -------------------------------------------------------------------------------------------------
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> Any:

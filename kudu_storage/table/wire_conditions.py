@@ -11,7 +11,7 @@ from kudu_storage._native.encoding.fields import bytes_field, varint_field
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import pb
-from kudu_storage.table.conditions import INCREMENT, Cells, Condition
+from kudu_storage.table.conditions import EVERY_ROW, HOLD_MS_MAX, INCREMENT, Cells, Condition, Conditions, ExpectedRows
 
 # The extra configuration property that names a table's version column.
 VERSION_COLUMN: Final = "kudu_storage.version_column"
@@ -34,18 +34,39 @@ def conditions_field(conditions: Mapping[int, Condition], atomic: bool) -> bytes
     return bytes_field(2001, b"".join(fields)) if fields else b""
 
 
-def parse_conditions(data: bytes) -> tuple[dict[int, Condition], bool]:
+def expected_rows_field(expected: ExpectedRows) -> bytes:
+    """Like conditions_field(), for conditions in bulk."""
+    message = pb.ExpectedRowsPB(columns=expected.columns, rows=expected.rows, indirect_data=expected.indirect,
+                                hold_ms=expected.hold_ms, holder=expected.holder)
+    return bytes_field(2001, bytes_field(4, message.SerializeToString()))
+
+
+def parse_conditions(data: bytes) -> tuple[Conditions, bool]:
     """Return the conditions of a WriteConditionsPB by row, and whether the batch is atomic. Raises BadFormat."""
     try:
         message = pb.WriteConditionsPB.FromString(data)
     except DecodeError:
         raise BadFormat("the write's conditions cannot be parsed") from None
+    if message.HasField("expected_rows"):
+        if message.expectations or message.increments or message.atomic:
+            raise BadFormat("a write with expected rows cannot have other conditions")
+        given = message.expected_rows
+        return {EVERY_ROW: ExpectedRows(sorted(set(given.columns)), given.rows, given.indirect_data,
+                                        min(given.hold_ms, HOLD_MS_MAX), given.holder)}, False
     conditions = dict.fromkeys(message.increments, INCREMENT)
     for row in message.expectations:
         if row.row_index in conditions:
             raise BadFormat(f"row {row.row_index} has more than one condition")
         conditions[row.row_index] = Condition(cells_of(row))
     return conditions, message.atomic
+
+
+def parse_expected_rows(data: bytes | None) -> ExpectedRows | None:
+    """Return None unless the data is a valid WriteConditionsPB with expected rows."""
+    try:
+        return parse_conditions(data or b"")[0].get(EVERY_ROW)
+    except BadFormat:
+        return None
 
 
 def verdicts_field(failures: Iterable[FailedRow], values: Mapping[int, Cells], is_aborted: bool) -> bytes:

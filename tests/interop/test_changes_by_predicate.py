@@ -8,6 +8,7 @@ from decimal import Decimal
 import pyarrow
 import pytest
 from support.commands import succeeds
+from support.models.interleaving import before_requests
 from support.real_kudu.oracle import MiniCluster, require_kudu
 
 import kudu_storage.client as kudu
@@ -135,16 +136,16 @@ def test_rows_with_a_non_unique_key_are_distinguished(create):
 
 
 def test_a_row_that_is_deleted_after_the_scan_stays_deleted(table, monkeypatch):
-    frame = row_changes.RowChange.frame
-
-    def late(change, keys):
-        keys = list(keys)
-        table.delete_arrow(pyarrow.table({"host": ["a"], "at": [0]}))
-        return frame(change, keys)
-
-    monkeypatch.setattr(row_changes.RowChange, "frame", late)
-    assert table.update_where(table["at"] == 0, {"state": "old"}) == 2
+    before_requests(monkeypatch, lambda: table.delete(("a", 0)))
+    assert table.update_where(table["at"] == 0, {"state": "old"}) == 1
     assert table.scan(table["at"] == 0, ["host", "state"]).read_all_tuples() == [("b", "old")]
+
+
+def test_only_kudu_writes_a_row_that_no_longer_matches(table, monkeypatch, request):
+    before_requests(monkeypatch, lambda: table.update({"host": "a", "at": 0, "state": "taken"}))
+    is_kudu = request.node.callspec.params["client"] == "real"
+    assert table.update_where(table["state"] == "new", {"state": "mine"}) == 27 + is_kudu
+    assert table.get(("a", 0))["state"] == ("mine" if is_kudu else "taken")
 
 
 LEVELS = [math.nan, 5.0, 9.0, None, math.nan]

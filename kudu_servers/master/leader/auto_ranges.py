@@ -18,10 +18,11 @@ from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.flags import limits_of
 from kudu_servers.master.rules.range_policies import planner_of, stored_policy, with_policy
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_servers.master.state.retention_clocks import STORE_INTERVAL_S, RetentionClock
+from kudu_servers.master.state.retention_clocks import clock_warning
 from kudu_servers.master.state.sys_catalog import Entry
 from kudu_storage.admin.ranges.planner import Bounds, Planner
 from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.former_names import logger_name
 
 _INTERVAL_S: Final = 10.0
@@ -43,7 +44,7 @@ async def run_range_policies(leader: Leader) -> None:
 
 
 async def _maintain(leader: Leader, table: Table, clock: RetentionClock, *, warns: bool) -> None:
-    if warns and (warning := clock.warning()):
+    if warns and (warning := clock_warning(clock)):
         _log.warning("%s: %s", table, warning)
     try:
         await _store_clock(leader, table, clock)

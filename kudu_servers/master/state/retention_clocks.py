@@ -7,38 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from dataclasses import dataclass
 from typing import Final
 
 from kudu_servers.master.rules.entries import TableState
 from kudu_servers.master.rules.range_policies import stored_policy
 from kudu_servers.master.state.sys_catalog import Entry, SysCatalog
 from kudu_storage.admin.ranges.policy import CONFIRMED_TIME
+from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.common.times import utc_text
 from kudu_storage.protos import pb
 
-STORE_INTERVAL_S: Final = 300.0     # a restart of all masters sets a clock back by up to this much
 _DIFFERENCE_S_MAX: Final = 3600
 _BATCH_SIZE: Final = 500            # tables; the event loop runs between two batches
 
 
-@dataclass(frozen=True, slots=True)
-class RetentionClock:
-    """The time to which the clock was set, in seconds since 1970, and its offset from this master's monotonic clock."""
-
-    start_s: float
-    offset_s: float
-
-    def now_s(self) -> float:
-        return time.monotonic() + self.offset_s
-
-    def warning(self) -> str | None:
-        """Return advice for the operator if the wall clock shows a much different time."""
-        if abs(time.time() - self.now_s()) <= _DIFFERENCE_S_MAX:
-            return None
-        return (f"the retention clock shows {utc_text(self.now_s())} and the master's clock {utc_text(time.time())}, "
-                f"and ranges expire by the earlier one; if the master's is right, set {CONFIRMED_TIME} to the current "
-                "time")
+def clock_warning(clock: RetentionClock) -> str | None:
+    """Return advice for the operator if the wall clock shows a much different time."""
+    if abs(time.time() - clock.now_s()) <= _DIFFERENCE_S_MAX:
+        return None
+    return (f"the retention clock shows {utc_text(clock.now_s())} and the master's clock {utc_text(time.time())}, and "
+            f"ranges expire by the earlier one; if the master's is right, set {CONFIRMED_TIME} to the current time")
 
 
 class RetentionClocks:
@@ -50,7 +38,7 @@ class RetentionClocks:
     def note(self, table_id: bytes, entry: pb.SysTablesEntryPB) -> None:
         """Take the reading in a table's committed entry, unless this master has counted further."""
         policy, known = stored_policy(entry), self.by_table_id.get(table_id)
-        seen = RetentionClock(policy.start_time, policy.retention_time - time.monotonic())
+        seen = RetentionClock.showing(policy.start_time, policy.retention_time)
         if entry.state == TableState.REMOVED or not policy.configs:
             self.by_table_id.pop(table_id, None)
         elif known is None or known.start_s != seen.start_s or known.offset_s < seen.offset_s:

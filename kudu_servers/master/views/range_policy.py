@@ -8,9 +8,10 @@ from kudu_servers.master.leader.catalog import Table
 from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.range_policies import planner_of
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_servers.master.state.retention_clocks import RetentionClock
+from kudu_servers.master.state.retention_clocks import clock_warning
 from kudu_servers.pages.site import Row, Sections
 from kudu_storage.admin.ranges.planner import Bounds
+from kudu_storage.common.retention_clock import RetentionClock
 
 
 def policy_sections(table: Table, clock: RetentionClock, ranges: Collection[Bounds], cache_s: float) -> Sections:
@@ -19,7 +20,7 @@ def policy_sections(table: Table, clock: RetentionClock, ranges: Collection[Boun
         planner = planner_of(table.entry, cache_s)
     except MasterRefusal as refusal:
         return {"range_policy": {"state": "FAILED", "error": str(refusal)}}
-    policy, now_s, warning = planner.policy, time.time(), clock.warning()
+    policy, now_s, warning = planner.policy, time.time(), clock_warning(clock)
     is_paused = policy.is_paused or is_soft_deleted(table.entry)
     steps: list[Row] = []
     for verb, find, lag_s in (("add", planner.next_addition, 0.0),

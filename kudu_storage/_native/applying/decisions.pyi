@@ -20,6 +20,9 @@ class Decision:
         rejects_oversized: Rows above the limits are failures too, instead of being left to the applier.
     """
 
+    is_sparse: bool
+    """Set it before resolve() to decide only the operations that have a condition (D4)."""
+
     def __init__(self, projection: Projection, read: Callable[[bytes, int], list[Any] | None],
                  pending: dict[bytes, PendingRow], limits: Any, version_column_id: int | None,
                  is_atomic: bool, rejects_oversized: bool = False) -> None: ...

@@ -4,6 +4,8 @@ D1  A row's outcome is the one that the applier will find: the same limits, and 
 D2  Operations keep their numbers and their indirect data. An increment becomes an UPDATE with the sums, and a stale
     upsert an INSERT_IGNORE. One that only the leader can reject becomes an UPDATE of no column, which all replicas reject.
 D3  A cell is UNREAD only if no unapplied write has changed it, so the snapshot has its value.
+D4  A sparse decision is for the inserts, updates or deletes of distinct rows, which the caller has compared. It passes
+    over the updates and deletes without a condition, so `changed` is incomplete.
 One thread at a time.
 """
 
@@ -29,6 +31,7 @@ cdef class PendingRow:
 cdef class Decision:
     cdef readonly bytes rows
     cdef readonly bint is_aborted
+    cdef public bint is_sparse
     cdef readonly int64_t stale_count
     cdef readonly list failures
     cdef readonly dict values
@@ -168,16 +171,19 @@ cdef class Decision:
         cdef int32_t version = self.version_column if is_upsert(row.op) else -1
         cdef Verdict verdict = self._judge_alone()
         cdef list cells = None
-        if condition is not None and row.op != ROW_UPDATE and (row.op != ROW_DELETE or condition.increments):
+        if row.op not in (ROW_INSERT, ROW_UPDATE, ROW_DELETE) if self.is_sparse else (
+                condition is not None and row.op != ROW_UPDATE and (row.op != ROW_DELETE or condition.increments)):
             raise BadFormat(f"row operation {number} is of a type that cannot have this condition")
         if self.rejects_oversized and verdict in (VERDICT_CELL_TOO_LARGE, VERDICT_KEY_TOO_LONG):
             return failed_row(number, verdict, key)
+        if self.is_sparse and condition is None and row.op != ROW_INSERT:
+            return None
         if verdict == VERDICT_NOTHING:
             found = self.changed.get(key) or self.pending.get(key)
             cells = self.read(key, version) if found is None else (<PendingRow?> found).cells
             verdict = judge_open(row.op, cells is not None, sets_changeable(self.info, row), row.immutable_set)
         if verdict > VERDICT_CONTRADICTION:
-            return failed_row(number, verdict, key) if self.is_atomic or condition is not None else None
+            return failed_row(number, verdict, key) if self.is_atomic or self.is_sparse or condition is not None else None
         if version >= 0:
             if row.states[version] != CELL_SET:
                 return FailedRow(number, RowInvalid.code, "an upsert must have a value for the version column", key)
@@ -225,7 +231,7 @@ cdef class Decision:
             matches &= _is_equal(self.projection.layout.schema.columns[column], cell, wanted)
         if not matches:
             self.current_bytes += sum([len(cell) for cell in current.values() if cell is not None])
-            self.values[number] = tuple(current.items()) if self.current_bytes <= CURRENT_BYTES_MAX else ()
+            self.values[number] = () if self.values and self.current_bytes > CURRENT_BYTES_MAX else tuple(current.items())
         return matches
 
     cdef str _increment(self, int64_t number, bytes key, list cells):

@@ -39,8 +39,9 @@ from kudu_storage._native.encoding.canonical_field cimport next_tag
 from kudu_storage._native.encoding.cursor cimport Cursor, Field, Slice, cursor_left, cursor_of
 from kudu_storage._native.memrowset._extension cimport MemRowSet, find_in_memory
 from kudu_storage._native.rows._extension cimport (
-    CELL_NULL, CELL_SET, CELL_UNSET, NEXT_HERE, NEXT_NOWHERE, ColumnLayout, KeyIntervals, LayoutInfo, NextKey,
-    RowLayout, Snapshot, SnapshotInfo, column_of_id, snapshot_applied,
+    CELL_NULL, CELL_SET, CELL_UNSET, DECODE_OK, NEXT_HERE, NEXT_NOWHERE, ColumnLayout, DecodedRow, KeyIntervals,
+    LayoutInfo, NextKey, Projection, RowLayout, RowScratch, Snapshot, SnapshotInfo, column_of_id, decode_row,
+    snapshot_applied,
 )
 from kudu_storage._native.rows.row_cells cimport FoundCell
 from kudu_storage._native.scans.key_ranges cimport KeyRange, ranges_end, ranges_link, ranges_reach

@@ -4,7 +4,7 @@ from typing import Any
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
 from kudu_storage._native.scans.point_rows import StoredRows
 from kudu_storage.schema.schema import Schema
@@ -30,6 +30,14 @@ class PointReader:
     def get_many(self, stores: KeyedStores, snapshot: Snapshot, keys: Iterable[object]) -> list[Any]:
         """A row or None for each key."""
     def contains(self, stores: KeyedStores, snapshot: Snapshot, key: object) -> bool: ...
+
+class RowComparer(PointReader):
+    """Compares the columns at `positions` of a writer's schema. Its methods raise BadFormat, or as a CellReader."""
+
+    def __init__(self, projection: Projection, positions: Iterable[int], *, waits: bool) -> None: ...
+    def doubtful(self, stores: KeyedStores, snapshot: Snapshot, rows: bytes, indirect_data: bytes,
+                 pending: dict[bytes, Any]) -> dict[int, tuple[tuple[int, bytes | None], ...]]:
+        """Return the operations' cells by number, except where the stored row has their bytes and is not `pending`."""
 
 class BlockReader(PointReader):
     """Gives rows as a block of the named columns. Without `waits` it raises BlockingIOError where it needs a file."""

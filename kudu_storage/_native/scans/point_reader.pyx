@@ -344,6 +344,71 @@ cdef class CellReader(PointReader):
         return made
 
 
+cdef class RowComparer(PointReader):
+    """Compares stored rows with the cells of encoded row operations. It serves one thread."""
+    cdef Projection projection
+    cdef RowScratch scratch
+    cdef list positions             # of the compared columns in the operations' schema
+
+    def __init__(self, Projection projection not None, positions, *, bint waits):
+        super().__init__(projection.layout, tuple, waits=waits)
+        self.projection, self.positions, self.scratch = projection, list(positions), RowScratch()
+        if not all([0 <= position < projection.info.client_count for position in self.positions]):
+            raise BadFormat("the expected rows have an unknown column")
+        self.places = [projection.info.tablet_column[<int32_t> position] for position in self.positions]
+        self.scratch.reserve(max(self.column_count, 1))
+
+    def doubtful(self, KeyedStores stores not None, Snapshot snapshot not None, bytes rows not None,
+                 bytes indirect_data not None, dict pending not None):
+        cdef Cursor cursor = cursor_of(rows, len(rows))
+        cdef DecodedRow* row = &self.scratch.row
+        cdef Slice indirect
+        cdef int64_t number = 0, counter = 0
+        cdef int32_t place
+        cdef dict found = {}
+        indirect.data, indirect.size = indirect_data, len(indirect_data)
+        row.indirect_bytes = 0
+        try:
+            while cursor_left(&cursor):
+                if decode_row(&cursor, indirect, &self.projection.info, &self.layout.info, row, &counter) != DECODE_OK:
+                    raise BadFormat(f"expected row {number} of the write cannot be decoded")
+                for place in self.places:
+                    if row.states[place] == CELL_UNSET:
+                        raise BadFormat(f"expected row {number} of the write lacks a cell")
+                key = PyBytes_FromStringAndSize(<const char*> row.key, row.key_size)
+                if key in pending or not self._find(stores, &snapshot.info, key, True, None, True):
+                    found[number] = tuple(zip(self.positions, [self._expected(place) for place in self.places]))
+                number += 1
+                if number % (8 * KEYS_A_TURN) == 0:
+                    with nogil:
+                        pass
+        finally:
+            stores._release()
+        return found
+
+    cdef bytes _expected(self, int32_t place):
+        cdef const DecodedRow* row = &self.scratch.row
+        return None if row.states[place] == CELL_NULL else row.cells[place][:row.sizes[place]]
+
+    cdef object _row(self, const FoundCell* cells, StoredRows rows, uint64_t row, ColumnBlock into):
+        """Whether the row has the bytes of the decoded one."""
+        cdef const DecodedRow* expected = &self.scratch.row
+        cdef FoundCell cell
+        cdef CellOwner owner
+        cdef int32_t i
+        for i in self.places:
+            cell, owner.unpacked, owner.read = cells[i], NULL, NULL
+            try:
+                if cell.state == CELL_UNSET and not rows.unpacked_cell(i, row, &cell, &owner):
+                    rows.read_cell(i, row, &cell, &owner, self.waits)
+                if cell.state != expected.states[i] or (cell.state == CELL_SET and (
+                        cell.size != expected.sizes[i] or (cell.size and memcmp(cell.data, expected.cells[i], cell.size)))):
+                    return False
+            finally:
+                cell_owner_release(&owner)
+        return True
+
+
 cdef class BlockReader(PointReader):
     """Gives rows as a block. Only the files of the named columns are read."""
     cdef readonly object schema

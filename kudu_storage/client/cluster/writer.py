@@ -6,6 +6,7 @@
  B3  Rows whose tablet no longer exists are routed again, with a newer map.
  B4  An atomic batch is sent only if one tablet has all of its rows.
  B5  A request with conditions, or for a table with a version column, requires the feature flag CONDITIONAL_WRITES.
+     A statement's conditions take another form for a leader that lacks a flag (write_conditions.py).
  B6  Nothing is sent to a replica that has not yet responded to a write that was given up (attempts.py).
 Runs on the event loop. A batch must not change until its write has ended.
 """
@@ -28,14 +29,14 @@ from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tab
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
-from kudu_storage.client.cluster.write_conditions import BatchConditions
+from kudu_storage.client.cluster.write_conditions import CONDITIONAL_WRITES, BatchConditions, Extra
 from kudu_storage.client.cluster.write_order import WriteOrder, WriteSlot
 from kudu_storage.errors import ClusterError, ConditionFailed, InvalidArgument, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Buffer, Method
 from kudu_storage.table.atomic_batch import not_atomic
-from kudu_storage.table.conditions import Cells
+from kudu_storage.table.conditions import EVERY_ROW, Cells
 from kudu_storage.table.wire_conditions import cells_of
 
 if TYPE_CHECKING:
@@ -49,6 +50,7 @@ CONDITIONAL_RETRY_S: Final = 1800.0
 # A larger batch seldom has only one tablet, and would then be routed twice.
 _DIRECT_ROWS_MAX: Final = 64
 _NO_TABLET: Final = -1
+_PLAIN: Final = Extra()
 _NO_SLOTS: Final[Mapping[int, WriteSlot]] = {}
 
 
@@ -153,7 +155,7 @@ class Writer:
             if timeout_s < DIRECT_S or (self._overdue and route.tablet.id in self._overdue.values()):
                 return None
             propagated = cluster.propagation.timestamp_for(route.tablet, route.server)
-            extra = b"" if conditions is None else conditions.request_field(route.part)
+            extra = _PLAIN if conditions is None else conditions.extra(route.part)
             message = _write_request(table, route.tablet, route.part, propagated, cluster.authz_token(table.id), extra)
             request = cluster.request_ids.begin()
             attempt = Attempt(route.channel, route.server, _WRITE, message, timeout_s, is_write=True,
@@ -269,21 +271,23 @@ class Writer:
         cluster = self._cluster
         what = f"writing {part.count} rows to tablet {tablet.id} of {table.name}"
         attempt = 0
-        extra = b"" if conditions is None else conditions.request_field(part)
-        if extra and deadline.left_s > CONDITIONAL_RETRY_S:
+        extra = _PLAIN if conditions is None else conditions.extra(part)
+        instead: dict[str, Extra] = {}      # for the leaders that have refused it, by UUID
+        if extra.field and deadline.left_s > CONDITIONAL_RETRY_S:
             deadline = Deadline(CONDITIONAL_RETRY_S, is_given_up=deadline.is_given_up)
         while True:
             if first is not None and not attempt:
-                server, propagated = first.server, first.propagated
+                server, propagated, added = first.server, first.propagated, extra
                 calling = response_of(first, cluster.locations, tablet, _WRITE, deadline, self._overdue)
             elif (leader := await cluster.locations.leader_of(tablet, deadline, what)) is not None:
                 if deadline.is_given_up():
                     raise deadline.expired(what)
                 server, propagated = leader, cluster.propagation.timestamp_for(tablet, leader)
-                message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id), extra)
+                added = instead.get(server.uuid, extra)
+                message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id), added)
                 calling = call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,
                                       request_id=cluster.request_ids.attempt(request, attempt),
-                                      required_flags=_flags(table, extra), overdue=self._overdue)
+                                      required_flags=_flags(table, added), overdue=self._overdue)
             else:
                 return None
             try:
@@ -292,9 +296,12 @@ class Writer:
                 if isinstance(error, RequestRefused) and error.unsupported_flags:
                     # A follower refuses the flag too, before it could say that it does not lead.
                     has_moved = await leads_no_more(cluster.locations, tablet, server, deadline)
-                    if not has_moved and tablet.leader is not None and tablet.leader.uuid == server.uuid:
+                    if has_moved or tablet.leader is None or tablet.leader.uuid != server.uuid:
+                        await deadline.pause(_unsupported(what, server, attempt), what)
+                    elif conditions and (other := conditions.extra(part, frozenset(error.unsupported_flags))) != added:
+                        instead[server.uuid] = other
+                    else:
                         raise _unsupported(what, server, attempt) from error
-                    await deadline.pause(_unsupported(what, server, attempt), what)
                     attempt += 1
                     continue
                 await cluster.after_failure(after_call(error), error, tablet, server, table, deadline, what)
@@ -327,8 +334,8 @@ class Writer:
         cluster.observe(timestamp)
 
 
-def _flags(table: TableInfo, conditions_field: bytes) -> tuple[int, ...]:
-    return (pb.WriteConditionsPB.CONDITIONAL_WRITES,) if conditions_field or table.version_column else ()
+def _flags(table: TableInfo, extra: Extra) -> tuple[int, ...]:
+    return extra.flags or ((CONDITIONAL_WRITES,) if table.version_column else ())
 
 
 def _unsupported(what: str, server: TabletServer, earlier_attempts: int) -> ClusterError:
@@ -350,7 +357,8 @@ def _note(response: pb.WriteResponsePB, part: RoutedRows, written: Written) -> N
 
 def _note_verdicts(response: pb.WriteResponsePB, part: RoutedRows, written: Written) -> None:
     verdicts, positions = pb.WriteVerdictsPB.FromString(response.SerializeToString()), part.positions_in_batch()
-    if not verdicts.HasField("aborted") and written.conditions is not None and written.conditions.request_field(part):
+    if not verdicts.HasField("aborted") and (conditions := written.conditions) is not None \
+            and EVERY_ROW not in conditions.by_position and conditions.extra(part).field:
         written.lost.append(Lost(positions, statuses.cluster_error(
             statuses.INCOMPLETE, "the write's outcome is unknown: a server before kudu-storage 0.4 has recorded it")))
         return
@@ -373,7 +381,7 @@ def _abort_rest(positions: Iterable[int], written: Written) -> None:
 
 
 def _write_request(table: TableInfo, tablet: Tablet, part: RoutedRows, timestamp: int,
-                   authz_token: bytes, conditions_field: bytes) -> list[Buffer]:
+                   authz_token: bytes, extra: Extra) -> list[Buffer]:
     """Encode a kudu.tserver.WriteRequestPB as a list of buffers, without copying the operations.
 
     tablet_id = 1, schema = 2, row_operations = 3 {rows = 2, indirect_data = 3}, propagated_timestamp = 5,
@@ -387,4 +395,4 @@ def _write_request(table: TableInfo, tablet: Tablet, part: RoutedRows, timestamp
     tail = b"\x29" + timestamp.to_bytes(8, "little") if timestamp else b""
     if authz_token:
         tail += bytes_field(6, authz_token)
-    return [head, rows, indirect_head, indirect, tail + conditions_field]
+    return [head, rows, indirect_head, indirect, tail + extra.field]

@@ -144,7 +144,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         if (expiry := self._expiry) is None:
             from kudu_storage.embedded.expiry.passes import Expiry  # Other tablets start faster without it.
 
-            expiry = Expiry(self.leader, column_id, ttl.seconds)
+            expiry = Expiry(self.leader, self.maintenance, column_id, ttl.seconds)
             if self._scheduler is not None:
                 self._expiry_thread = ExpiryThread(expiry, self.tablet_id)
                 self._expiry_thread.start()

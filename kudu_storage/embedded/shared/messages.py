@@ -47,7 +47,7 @@ _VALUES_BY_MODULE: Final = {
     "kudu_storage.schema.partition": "PartitionSchema",
     "kudu_storage.schema.schema": "ColumnSchema Schema",
     "kudu_storage.schema.types": "by_number",
-    "kudu_storage.table.conditions": "Condition",
+    "kudu_storage.table.conditions": "Condition ExpectedRows",
     "kudu_storage.table.predicates": "Predicate",
     "kudu_storage.table.result": "ScanResult _row",
     "kudu_storage.tablet.maintenance.operations": "Done",

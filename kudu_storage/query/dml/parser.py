@@ -11,6 +11,7 @@ from typing import Final
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.query.sql_text import Reader, SqlStatement, fold, quote
 from kudu_storage.query.sql_text.script import skip_with_clause
+from kudu_storage.query.sql_text.tokens import Token
 
 # Returns the Kudu table that a dotted name means, if any.
 type TableFinder = Callable[[Sequence[str]], str | None]
@@ -51,7 +52,10 @@ class Insert:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """An UPDATE, or a DELETE if it has no assignments. `tables` is a FROM clause in which `alias` names the table."""
+    """An UPDATE, or a DELETE if it has no assignments. `tables` is a FROM clause in which `alias` names the table.
+
+    `reading` has the tokens of all parts that can read a column.
+    """
 
     table: str
     alias: str
@@ -60,11 +64,11 @@ class Change:
     is_join: bool
     condition: str
     ctes: str
+    reading: Sequence[Token]
 
     @property
     def operation(self) -> str:
-        """The row operation, which is that of a change by predicate (table/row_changes.C2)."""
-        return "update_ignore" if self.assignments else "delete_ignore"
+        return "update" if self.assignments else "delete"
 
 
 def parse_dml(statement: SqlStatement, find_table: TableFinder) -> Insert | Change | None:
@@ -146,6 +150,7 @@ def _change(verb: str, rest: Reader, ctes: Reader, find_table: TableFinder) -> C
     name, alias = rest.dotted_name(), _alias(rest)
     clauses = rest.copy()
     settings = rest.take_until("from", "where") if verb == "update" else None
+    reading = [*ctes.tokens, *rest.tokens]
     is_join = rest.take("using" if has_from else "from")
     joined = rest.take_until("where") if is_join else None
     references = [] if joined is None or has_from or alias else list(_references(joined))
@@ -178,7 +183,8 @@ def _change(verb: str, rest: Reader, ctes: Reader, find_table: TableFinder) -> C
     if rest:
         rest.expect("where")
         condition = rest.required("a condition").sql()
-    return Change(table, alias, assignments, ", ".join(tables), is_join, condition, ctes.sql())
+    reading[:0] = (token for _, value in assignments if value is not None for token in value.tokens)
+    return Change(table, alias, assignments, ", ".join(tables), is_join, condition, ctes.sql(), reading)
 
 
 def _references(tables: Reader) -> Iterator[tuple[list[str], str]]:

@@ -3,12 +3,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.dml.parser import Change, Insert, Value
 from kudu_storage.query.sql_text import fold, quote
 from kudu_storage.query.sql_text.columns import column_names, default_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
+
+CHANGED_KEYS: Final = "keys of the changed rows"     # a table with the columns k0, k1 and so on
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,18 +22,20 @@ class RowQuery:
         columns: The table's column for each of the query's, or None if their names decide.
         key_count: So many of the first columns are keys that were read from the table, and need no conversion.
         cells: For VALUES, whose query returns one row: by column and by row, the place of each value in that row.
+        read: The query ends with these columns of the changed row, in addition to `columns`.
     """
 
     text: str
     columns: Sequence[ColumnSchema] | None
     key_count: int = 0
     cells: Sequence[Sequence[int]] | None = None
+    read: Sequence[ColumnSchema] = ()
 
 
-def row_query(statement: Insert | Change, schema: Schema) -> RowQuery:
-    """Raises InvalidArgument."""
+def row_query(statement: Insert | Change, schema: Schema, *, reads_itself: bool, is_retry: bool) -> RowQuery:
+    """The retry of a Change has only the rows of CHANGED_KEYS. Raises InvalidArgument."""
     if isinstance(statement, Change):
-        return _of_change(statement, schema)
+        return _of_change(statement, schema, reads_itself, is_retry)
     columns = None if statement.is_by_name else _inserted(statement, schema, statement.columns)
     if isinstance(statement.rows, str):
         return RowQuery(f"{statement.ctes} FROM ({statement.rows})" if statement.ctes else statement.rows, columns)
@@ -43,29 +48,54 @@ def matched_columns(statement: Insert | Change, query: RowQuery, schema: Schema,
     if query.columns is None:
         assert isinstance(statement, Insert)
         return dict(enumerate(_inserted(statement, schema, names)))
-    places = list(range(len(names)))
-    if len(names) == len(query.columns) + 1:     # Impala leaves this column out of SELECT *
+    places = list(range(len(names) - len(query.read)))
+    if len(places) == len(query.columns) + 1:     # Impala leaves this column out of SELECT *
         numbered = {fold(column.name) for column in schema if column.auto_incrementing}
         places = [place for place in places if fold(names[place]) not in numbered]
     _check_count(len(places), query.columns, f" ({', '.join(names)})")
     return dict(zip(places, query.columns, strict=True))
 
 
-def _of_change(change: Change, schema: Schema) -> RowQuery:
+def _of_change(change: Change, schema: Schema, reads_itself: bool, is_retry: bool) -> RowQuery:
     changed = _named(schema, [name for name, _ in change.assignments])
     for column in changed:
         if column.is_key:
             raise InvalidArgument(f"cannot update {column.name!r}, because it is part of the primary key",
                                   advice="insert the rows under their new keys, and delete the old ones")
-        if column.immutable:        # UPDATE_IGNORE would ignore the change (table/row_changes.C3).
+        if column.immutable:
             raise InvalidArgument(f"cannot update the immutable column {column.name!r}")
-    keys = [f"{quote(change.alias)}.{quote(name)}" for name in column_names(schema)[:schema.key_column_count]]
+    cells = {column.name: f"{quote(change.alias)}.{quote(name)}"
+             for column, name in zip(schema, column_names(schema), strict=True)}
+    keys = [cells[name] for name in schema.primary_keys()]
+    compared = ", ".join(map(as_compared_by_kudu, keys, schema.key_columns, strict=True))
     values = [_or_default(value, column) for (_, value), column in zip(change.assignments, changed, strict=True)]
-    query = f"{', '.join([*keys, *values])} FROM {change.tables} WHERE ({change.condition})"
+    read = _read_columns(change, schema, changed if reads_itself else ())
+    query = (f"{', '.join([*keys, *values, *(cells[column.name] for column in read)])} FROM {change.tables} "
+             f"WHERE ({change.condition})")
     if change.is_join:      # a row may have several matches, and an outer join may return none of the table's
-        distinct = ", ".join(map(as_compared_by_kudu, keys, schema.key_columns, strict=True))
-        query = f"DISTINCT ON ({distinct}) {query} AND {keys[0]} IS NOT NULL"
-    return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys))
+        query = f"DISTINCT ON ({compared}) {query} AND {keys[0]} IS NOT NULL"
+    if is_retry:
+        if any(token.word == "over" for token in change.reading):
+            query += " QUALIFY count(*) OVER () > 0"        # a window must still have all rows
+        # The tests of single columns are those that the planner gives to the scan.
+        for place, key in enumerate(keys):
+            query += f" AND {key} IN (SELECT k{place} FROM {quote(CHANGED_KEYS)})"
+        wanted = (as_compared_by_kudu(f"k{place}", column) for place, column in enumerate(schema.key_columns))
+        query += f" AND ({compared}) IN (SELECT {', '.join(wanted)} FROM {quote(CHANGED_KEYS)})"
+    return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys), read=read)
+
+
+def _read_columns(change: Change, schema: Schema, also: Sequence[ColumnSchema]) -> list[ColumnSchema]:
+    """Return the columns outside the key that a statement may read: those that it names, or else all."""
+    words = ["", *(token.word for token in change.reading), "", ""]
+    named = set(names := [fold(token.text) for token in change.reading])
+    # The table's name stands for the whole row, unless it qualifies a column or is in a FROM clause.
+    reads_row = not {"columns", "natural", "#"}.isdisjoint(words) or any(
+        name == fold(change.alias) and (words[place + 2] == "*" if words[place + 1] == "." else
+                                        words[place - 1] not in ("from", "join", "as", fold(change.table)))
+        for place, name in enumerate(names, 1))
+    return [column for column, name in zip(schema, column_names(schema), strict=True)
+            if not column.is_key and (reads_row or fold(name) in named or column in also)]
 
 
 def as_compared_by_kudu(value: str, column: ColumnSchema) -> str:

@@ -78,6 +78,7 @@ from kudu_storage.tablet.maintenance.work_sizes import WorkSizes, work_sizes
 from kudu_storage.tablet.stores.flushed import with_files, with_new_memory
 from kudu_storage.tablet.stores.metadata import RowSetEdit, SchemaChange, SuperblockChange, TabletMetadata, apply_change
 from kudu_storage.tablet.stores.ports import LogOwner
+from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.tablet.stores.view import FlushedRowSet, MemStore, OutputRowSets, View
 from kudu_storage.tablet.writes.sole_leader import Alteration, SoleLeader
 
@@ -332,6 +333,15 @@ class Maintenance:
 
     def _record_schema(self, change: SchemaChange) -> None:
         self._metadata.commit(SuperblockChange(schema=change), sync_log=self._leader.sync_log)
+
+    @property
+    def expiry_clock(self) -> pb.ExpiryClockPB:
+        """The stored reading, which is empty unless the tablet was opened with a ttl."""
+        return extras_of(self._metadata.message).expiry_clock
+
+    def store_expiry_clock(self, reading: pb.ExpiryClockPB) -> None:
+        with self._step():
+            self._metadata.commit(SuperblockChange(expiry_clock=reading))
 
     @property
     def table_name(self) -> str:

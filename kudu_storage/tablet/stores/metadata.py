@@ -98,6 +98,7 @@ class SuperblockChange:
         data_dirs: The uuids of further data directories that now hold blocks.
         auto_counter: The highest value that the auto-incrementing column has had, or 0.
         transactions: The outcomes of multi-row transactions, by id.
+        expiry_clock: A reading of the clocks by which rows expire.
     """
 
     add: tuple[Any, ...] = ()
@@ -108,6 +109,7 @@ class SuperblockChange:
     data_dirs: tuple[str, ...] = ()
     auto_counter: int = 0
     transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
+    expiry_clock: pb.ExpiryClockPB | None = None
 
     @property
     def rowset_ids(self) -> set[int]:
@@ -133,6 +135,9 @@ def apply_change(message: pb.TabletSuperBlockPB, change: SuperblockChange) -> pb
         apply_schema_change(changed, change.schema)
     if change.auto_counter:
         store_counter(changed, change.auto_counter)
+    if change.expiry_clock is not None:
+        (extras := extras_of(changed)).expiry_clock.CopyFrom(change.expiry_clock)
+        changed.ParseFromString(extras.SerializeToString())
     if change.data_dirs:
         known = set(changed.data_dir_group.uuids)
         changed.data_dir_group.uuids.extend(uuid for uuid in map(str.encode, change.data_dirs) if uuid not in known)

@@ -1,4 +1,4 @@
-"""Pauses: the times in which a transaction, a schema change or the expiry of rows has a tablet's writes to itself."""
+"""Pauses: the times in which a transaction, a schema change or a statement's hold has a tablet's writes to itself."""
 from __future__ import annotations
 
 import math
@@ -18,8 +18,10 @@ _log = get_logger(__name__)
 class Pause:
     """A time in which only its holder appends. The last three fields change under the leader's `_order`."""
 
-    thread: int | None                  # None for a transaction, which may be another process's
+    thread: int | None                  # 0 for a hold, and None for a transaction, which may be another process's
     guest: int | None = None            # that process
+    holder: int | None = None           # of a hold (table/row_changes.C4)
+    until: float = math.inf             # when a hold expires
     began: float = 0.0
     is_over: bool = False
     ended: StepEvent | None = None      # made by the first thread that waits
@@ -33,12 +35,12 @@ class Pause:
         return time.monotonic() - self.began
 
     def wait(self, tablet_id: str, timeout: float | None) -> None:
-        """Wait for `ended`. Raises WaitTimeout."""
+        """Wait for `ended`, or until a hold expires. Raises WaitTimeout."""
         if self._ends_within(LONG_WAIT_S if timeout is None else timeout):
             return
         if timeout is not None:
             raise WaitTimeout("a transaction is still open on the tablet" if self.thread is None
-                              else "the tablet's schema is still being changed, or rows are still being expired")
+                              else "the tablet's schema is still being changed, or a statement holds its writes")
         if self.thread is None:
             _log.warning("tablet %s: a write waits for a transaction that process %d has had open for %.0f s",
                          tablet_id, self.process, self.seconds, extra=DEFERRED)
@@ -46,10 +48,10 @@ class Pause:
 
     def _ends_within(self, timeout_s: float) -> bool:
         assert self.ended is not None
-        until = time.monotonic() + timeout_s
+        until = min(time.monotonic() + timeout_s, self.until)
         while True:
             slice_s = wait_slice_s(left_s := max(until - time.monotonic(), 0))
             has_ended = self.ended.wait(None if slice_s == math.inf else slice_s)
             require_wanted()
             if has_ended or slice_s == left_s:
-                return has_ended
+                return has_ended or until == self.until

@@ -7,6 +7,8 @@ V3  The caller logs every decision, even one without rows, and reports it once i
     before the writes that it depends on are durable.
 V4  Reading a row walks all of its changes that are not compacted yet. So the rows of the last decided writes are kept,
     and stand in for the stored ones while the snapshot ends with exactly those writes. A hot counter is then not read.
+V5  Expected rows are compared in bulk, and only those that differ or are in the overlay are decided one by one. The
+    caller notes such a sparse decision's operations as a plain write.
 
 It takes no lock, and serves one thread at a time. Another thread may apply writes meanwhile.
 """
@@ -20,9 +22,9 @@ from typing import Any, Final, NamedTuple, Protocol
 from kudu_storage._native.applying.decisions import Decision, PendingRow
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.point_reader import CellReader
+from kudu_storage._native.scans.point_reader import CellReader, RowComparer
 from kudu_storage.errors import SchemaMismatch
-from kudu_storage.table.conditions import Conditions
+from kudu_storage.table.conditions import Condition, Conditions, expected_rows_in
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 
@@ -110,8 +112,12 @@ class Resolver:
             earlier = Decision(write.projection, read, self._overlay, tablet.limits, None, False)
             earlier.resolve(write.rows, write.indirect, None, write.auto_counter)
             self._add(self._plain.popleft().stamp, earlier)
-        decision = Decision(projection, read, self._overlay if at is None else {}, tablet.limits, version_column_id,
-                            atomic, rejects_oversized)
+        pending = self._overlay if at is None else {}
+        decision = Decision(projection, read, pending, tablet.limits, version_column_id, atomic, rejects_oversized)
+        if (expected := expected_rows_in(conditions)) is not None:
+            doubtful = RowComparer(projection, expected.columns, waits=waits).doubtful(
+                view.keyed, snapshot, expected.rows, expected.indirect, pending)
+            conditions, decision.is_sparse = {number: Condition(cells) for number, cells in doubtful.items()}, True
         decision.resolve(rows, indirect, conditions, auto_counter)
         return decision
 

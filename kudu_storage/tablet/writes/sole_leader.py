@@ -62,7 +62,7 @@ from kudu_storage.errors import (
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import Cells, version_column_id
+from kudu_storage.table.conditions import Cells, expected_rows_in, version_column_id
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.stores.ports import LogSink, LogToken, WriteBudget
@@ -249,8 +249,7 @@ class SoleLeader:
 
     # -- writing -------------------------------------------------------------------------------------------------------
     def append(self, batch: RowBatch, after: InFlight | None = None, *,
-               announce: Callable[[int, int, int], object] | None = None, has_quiesced: bool = False,
-               decided_in: Pause | None = None) -> InFlight:
+               announce: Callable[[int, int, int], object] | None = None, decided_in: Pause | None = None) -> InFlight:
         """Assign an OpId and a timestamp, and queue the batch in the log. The batch accepts no more rows afterwards.
 
         A batch for an earlier schema is mapped to the tablet's columns by name, as a server does.
@@ -260,7 +259,6 @@ class SoleLeader:
                 (NoSpace), even if there is space again: the newer one must not be in the log without it.
             announce: Called with the term, index and timestamp before the operation is queued with them. If it raises,
                 nothing is appended.
-            has_quiesced: The caller is inside `quiesced`, so the batch directly follows what it has read there.
             decided_in: The pause of the transaction that has decided this batch.
 
         Raises:
@@ -275,9 +273,9 @@ class SoleLeader:
             rows.require_usable()
             if decided_in is not None:
                 self.require_paused(decided_in)
-            elif self._quiet is not None and not has_quiesced:
+            elif self._quiet is not None and not self._ends_hold(self._quiet, batch):
                 require_no_transaction(rows.tablet_id, will_block=False)
-                raise LogBackpressure("the tablet is held by a transaction, a schema change or the expiry of rows")
+                raise LogBackpressure("the tablet is held by a transaction, a schema change or a statement")
             columns, projection = rows.columns, None
             if batch.client_schema is not columns.client:
                 _ = rows.new_writes         # new_batch() has not checked it for this batch.
@@ -286,7 +284,8 @@ class SoleLeader:
             if self._term == 0:
                 self._lead()
             decision = None
-            if needs_decision or (self.version_column_id is not None and decided_in is None and not has_quiesced):
+            if needs_decision or (self.version_column_id is not None and decided_in is None):
+                expected = expected_rows_in(batch.conditions)
                 batch, decision = self._decide(batch, columns)
                 if self._noted is not None and (after is None or not after.is_lost):
                     after = self._noted
@@ -299,8 +298,12 @@ class SoleLeader:
                                              None if after is None else after.token)
             self._in_flight.append(operation := InFlight(self._term, index, timestamp, batch, token, projection))
             if decision is not None:
-                self.resolver.note(operation, b"", b"", columns.projection, decision)
-                operation.decision, self._noted = decision, operation
+                operation.decision = decision
+                if expected is None:
+                    self.resolver.note(operation, b"", b"", columns.projection, decision)
+                    self._noted = operation
+                elif expected.hold_ms and decision.values:
+                    self._quiet = Pause(0, holder=expected.holder, until=time.monotonic() + expected.hold_ms / 1000)
             self._unreported_bytes += batch.size_bytes
             heavy = self._unreported_bytes >= REPORT_EVERY_BYTES
             if heavy:
@@ -308,6 +311,13 @@ class SoleLeader:
         if heavy:
             self._report_size()
         return operation
+
+    def _ends_hold(self, quiet: Pause, batch: RowBatch | None = None) -> bool:
+        """End a hold that has expired, or whose holder sends the batch. The caller holds _order."""
+        expected = None if batch is None else expected_rows_in(batch.conditions)
+        if quiet.until <= time.monotonic() or (expected is not None and expected.holder == quiet.holder):
+            self._end(quiet)
+        return quiet.is_over
 
     def has_oversized_rows(self, batch: RowBatch) -> bool:
         """Return whether a cell or a new key is above its limit (T12)."""
@@ -404,11 +414,11 @@ class SoleLeader:
         if own is None or own.thread is not None:       # A transaction has checked this before it was registered.
             require_no_transaction(self.rows.tablet_id)
         if quiet.thread == threading.get_ident():
-            raise CalledWithin("cannot write while the same thread is changing the tablet's schema or expiring rows",
+            raise CalledWithin("cannot write while the same thread is changing the tablet's schema",
                                intact="these operations are not in the log",
                                advice="make this call afterwards or from another thread")
         with uninterrupted, self._order:
-            if quiet.is_over:
+            if self._ends_hold(quiet):
                 return
             quiet.ended = quiet.ended or StepEvent()
         quiet.wait(self.rows.tablet_id, timeout)
@@ -566,9 +576,12 @@ class SoleLeader:
     def resume(self, pause: Pause) -> None:
         """End a pause, or keep it from beginning. Any thread may call it, inside an `uninterrupted` block."""
         with self._order:
-            pause.is_over = True
-            if self._quiet is pause:
-                self._quiet, self._has_woken = None, pause.ended is not None
+            self._end(pause)
+
+    def _end(self, pause: Pause) -> None:
+        pause.is_over = True
+        if self._quiet is pause:
+            self._quiet, self._has_woken = None, pause.ended is not None
         if pause.ended is not None:
             pause.ended.set()
 

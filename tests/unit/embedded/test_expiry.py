@@ -13,15 +13,18 @@ from datetime import UTC, datetime, timedelta
 
 import pyarrow as pa
 import pytest
+from support.models.interleaving import before_requests
 from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.changes import Checkpoint, Deleted
-from kudu_storage.embedded.expiry import passes, thread
+from kudu_storage.common import retention_clock
+from kudu_storage.embedded.expiry import clock, passes, thread
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import InvalidArgument, NoSpace, ReadOnly, SchemaMismatch, TabletClosed, WrongType
+from kudu_storage.table import row_changes
 from kudu_storage.tablet.scheduler import process_scheduler
 
 TTL = "seen", "30d"
@@ -51,7 +54,7 @@ def replace_column(tablet):
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(passes, "RANGE_ROWS", 16)
+    monkeypatch.setattr(row_changes, "BATCH_BYTES", 16 * 19)      # a key, a time, a type and two bitmaps
     monkeypatch.setattr(thread, "INTERVAL_MAX_S", 0.02)
 
 
@@ -78,8 +81,7 @@ def test_old_rows_are_deleted_by_logged_operations(tablet):
 
 
 def test_a_date_in_a_long_key_expires_after_its_day(tmp_path, monkeypatch):
-    monkeypatch.setattr(passes, "BATCH_BYTES", 2500)
-    monkeypatch.setattr(passes, "wall_s", datetime(2020, 1, 3, 12, tzinfo=UTC).timestamp)
+    monkeypatch.setattr(clock, "wall_s", datetime(2020, 1, 3, 12, tzinfo=UTC).timestamp)
     frame = pa.table({"id": [f"{n:\0>500}" for n in range(40)],
                       "day": [datetime(2020, 1, 1 + n % 2, tzinfo=UTC).date() for n in range(40)]})
     schema = kudu.schema_builder_from(frame, ["id", "day"]).build()
@@ -114,13 +116,15 @@ def test_a_refused_ttl_leaves_the_tablet_unlocked(tablet):
 
 
 def test_a_row_that_is_refreshed_after_the_search_stays(tablet, monkeypatch):
-    def refresh(timeout):
-        monkeypatch.undo()
-        tablet.upsert_arrow(rows([0, 3], days_ago(0)))
-
     tablet.insert_arrow(rows(range(5), days_ago(31)))
-    monkeypatch.setattr(tablet._backend.leader, "wait_for_room", refresh)
+    before_requests(monkeypatch, lambda: tablet.upsert_many([(0, days_ago(0)), (2, days_ago(32)), (3, None)]))
     assert (tablet.expire_rows(), ids(tablet)) == (3, [0, 3])
+
+
+def test_a_pass_begins_again_after_an_alteration(tablet, monkeypatch):
+    tablet.insert_arrow(rows(range(40), days_ago(31)))
+    before_requests(monkeypatch, lambda: None, lambda: (tablet.upsert((20, days_ago(0))), replace_column(tablet)))
+    assert (tablet.expire_rows(), ids(tablet)) == (39, [20])
 
 
 @pytest.mark.slow
@@ -165,14 +169,85 @@ def test_a_row_that_an_open_transaction_refreshes_stays(tablet):
     assert (expired.result(), ids(tablet)) == (1, [1])
 
 
-def test_only_elapsed_time_expires_rows(tablet, monkeypatch):
+class Machine:
+    """Its clocks. The wall clock is wrong by `error_days`."""
+
+    def __init__(self, monkeypatch):
+        self.days = self.error_days = self._started_days = self._start_count = 0
+        elapsed_s = retention_clock.elapsed_s
+        monkeypatch.setattr(clock, "wall_s", lambda: time.time() + (self.days + self.error_days) * 86_400)
+        monkeypatch.setattr(clock, "boot_id", lambda: str(self._start_count))
+        monkeypatch.setattr(retention_clock, "elapsed_s",
+                            lambda: elapsed_s() + (self.days - self._started_days) * 86_400)
+
+    def restart(self, days_off):
+        self.days = self._started_days = self.days + days_off
+        self._start_count += 1
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    return Machine(monkeypatch)
+
+
+def ids_after_a_brief_opening(path):
+    with Tablet.open(path, ttl=TTL, maintenance="manual") as tablet:
+        tablet.expire_rows()
+        return ids(tablet)
+
+
+def test_only_elapsed_time_expires_rows(machine, tablet):
     tablet.insert_arrow(rows([1], days_ago(0)))
-    elapsed_s = passes.elapsed_s
-    monkeypatch.setattr(passes, "wall_s", lambda: time.time() + 1e8)
+    machine.error_days = 1000
     assert tablet.expire_rows() == 0
-    assert tablet.stats()["ttl"]["clock_ahead_seconds"] == pytest.approx(1e8)
-    monkeypatch.setattr(passes, "elapsed_s", lambda: elapsed_s() + 1e8)
+    assert tablet.stats()["ttl"]["clock_ahead_seconds"] == pytest.approx(864e5)
+    machine.days, machine.error_days = 31, 0
     assert tablet.expire_rows() == 1
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("first_ttl", [TTL, None])
+def test_openings_under_a_clock_that_is_ahead_delete_no_live_row(machine, tmp_path, first_ttl, restarts):
+    with Tablet.create(tmp_path, SCHEMA, ttl=first_ttl, maintenance="manual") as tablet:
+        tablet.insert_many([(1, days_ago(31)), (2, days_ago(29))])
+    for machine.error_days in [1000, 1000, 1000, 0] * 4:
+        if restarts:
+            machine.restart(0)
+        assert ids_after_a_brief_opening(tmp_path) == [2]
+
+
+def test_a_new_owner_whose_clock_is_ahead_deletes_no_live_row(machine, tmp_path):
+    with Tablet.create(tmp_path, SCHEMA, shared=True, ttl=TTL) as owner, \
+            Tablet.open(tmp_path, shared=True, ttl=TTL) as guest:
+        owner.insert((1, days_ago(29)))
+        machine.error_days = 1000
+        owner.close()
+        guest.insert((2, days_ago(31)))
+        guest.expire_rows()
+        assert ids(guest) == [1]
+
+
+@pytest.mark.parametrize("restarts, opening_count", [(False, 1), (True, 11)])
+def test_a_tablet_that_is_only_opened_briefly_expires_its_rows(machine, tablet, restarts, opening_count):
+    tablet.insert((1, days_ago(29.5)))
+    tablet.close()
+    found = []
+    for _ in range(opening_count):
+        if restarts:
+            machine.restart(1)
+        else:
+            machine.days += 1
+        found.append(ids_after_a_brief_opening(tablet.path))
+    assert found == [[1]] * (opening_count - 1) + [[]]
+
+
+def test_the_retention_clock_catches_up_with_an_outage(machine, tablet):
+    tablet.close()
+    machine.restart(100)
+    with Tablet.open(tablet.path, ttl=TTL, maintenance="manual") as reopened:
+        for machine.days, ahead_days in (129, 100), (131, 0):
+            reopened.expire_rows()
+            assert reopened.stats()["ttl"]["clock_ahead_seconds"] == pytest.approx(ahead_days * 86_400, abs=60)
 
 
 def test_a_pass_is_retried_after_a_full_disk(tablet):
@@ -197,12 +272,12 @@ def test_a_tablet_that_ends_during_a_pass_can_be_reopened(tablet, monkeypatch, c
     def held(*arguments):
         entered.set()
         released.wait(WAIT_S)
-        return append_deletes(*arguments)
+        return write(*arguments)
 
     tablet.insert_arrow(rows(range(50), days_ago(31)))
     tablet.close()
-    entered, released, append_deletes = threading.Event(), threading.Event(), passes.Expiry._append_deletes
-    monkeypatch.setattr(passes.Expiry, "_append_deletes", held)
+    entered, released, write = threading.Event(), threading.Event(), passes.write_request
+    monkeypatch.setattr(passes, "write_request", held)
     expiring = Tablet.open(tablet.path, ttl=TTL)
     assert entered.wait(WAIT_S)
     if closes:
@@ -262,7 +337,7 @@ def test_an_idle_tablet_returns_the_space(tmp_path, monkeypatch, kept_count, mai
     policy = process_scheduler().policy
     monkeypatch.setattr(process_scheduler(), "policy",
                         replace(policy, maintenance=replace(policy.maintenance, flush_after_s=0.1)))
-    monkeypatch.setattr(passes, "RANGE_ROWS", 8192)
+    monkeypatch.setattr(row_changes, "BATCH_BYTES", 1 << 19)
     rng = random.Random(1)
     frame = pa.concat_tables([rows(range(1, 10_000), days_ago(31)), rows(range(-kept_count, 1), days_ago(0)).slice(1)])
     frame = frame.append_column("body", pa.array([rng.randbytes(1000) for _ in range(len(frame))]))
