@@ -154,8 +154,8 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         results = run.all(tablets, are_all=tablet is None)
         if rows is not None:
             for result in results:
-                if not result.report.problems and (error := options.doubt_about(result.report)):
-                    raise error
+                if not result.report.problems and (refusal := options.doubt_about(result.report)):
+                    raise refusal
             _write(results, rows)
     sys.exit(1 if run.has_refused or any(result.report.problems for result in results) else 0)
 

@@ -105,7 +105,8 @@ def computed_names(root: Node) -> set[str] | None:
         node = pending.pop()
         returned.update(map(id, node.get("select_list", ())))
         pending += [node[key] for key in ("from_table", "left", "right", "subquery", "node") if key in node]
-    names, aliases = set(), set()
+    names: set[str] = set()
+    aliases: set[str] = set()
     for node in nodes:
         if _uses_unnamed_columns(node) or (node.get("class") in ("STAR", "POSITIONAL_REFERENCE")
                                            and id(node) not in returned):
