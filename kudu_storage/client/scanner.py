@@ -215,13 +215,11 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
             position: The `position` of a scanner of this table, from any client.
 
         Raises:
-            InvalidArgument: The position is invalid or belongs to another table. Reading raises it if another snapshot
+            InvalidArgument: The position was edited or belongs to another table. Reading raises it if another snapshot
                 or direction is also set, and raises KuduInvalidArgument if the position's history is gone.
         """
         found = ScanPosition(position)
-        if found.tablet_id != self.table.id or found.since is not None:
-            raise InvalidArgument(f"the scan position does not belong to table {self.table.name!r}",
-                                  advice="the table that was scanned, or a scan from the first row")
+        found.require_signed_with(self.table.id)
         found.require_key_of(self.table.schema)
         snapshot = bounded(found.snapshot, "the scan position's snapshot", 0, TIMESTAMP_MAX) or None
         self.ordered(descending=self._spec.descending or found.is_descending)

@@ -171,7 +171,8 @@ class RowWriter:
             return connection._call(lambda: connection._connection.sql(query, params=values_of(query)).fetchall())
 
         root, tables = database.definitions.tree_of(text), {*map(fold, connection._scope().tables)}
-        reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies, database.may_spill)
+        reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies,
+                         database.may_spill)
         if root is None:        # A PIVOT has no tree.
             fixed = [*database.definitions.csv_reads_of(statement.words - tables), *csv_reads_in(statement)]
         else:

@@ -1,6 +1,12 @@
-"""A scan's position as plain text, from which another scan can resume. Pure."""
+"""A scan's position as plain text, from which another scan can resume. Pure.
+
+Its holder must not be able to choose an earlier snapshot, so it is signed with a secret: the random ID of the table,
+which all replicas and processes know. The signature stands where release 0.7 had the tablet's ID, because the owner and
+the guests of a shared tablet send each other positions, and may be of different releases.
+"""
 from __future__ import annotations
 
+import hmac
 import re
 import zlib
 
@@ -9,8 +15,8 @@ from kudu_storage.former_names import keeps_former_module
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.schema.schema import Schema
 
-# s1, or d1 for a descending scan . tablet . operation . snapshot . since . key . checksum
-_FORM = re.compile(r"[sd]1\.([0-9a-f]+)\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20}|-)\.((?:[0-9a-f]{2})*|-)"
+# s1, or d1 for a descending scan . signature . operation . snapshot . since . key . checksum
+_FORM = re.compile(r"[sd]1\.[0-9a-f]+\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20}|-)\.((?:[0-9a-f]{2})*|-)"
                    r"\.([0-9a-f]{8})", re.ASCII)
 
 
@@ -19,16 +25,14 @@ class ScanPosition(str):
     """The value of `Scanner.position`, for `Scanner.resume()`. It is a str, so it fits into JSON, a URL or a file.
 
     Attributes:
-        tablet_id: The ID of the tablet, or of the cluster's table, that was scanned.
         op_index: The index that a replica must have applied to serve the snapshot, or 0 if the timestamp suffices.
         snapshot: A hybrid time. Operations before it are visible. It is 0 if a table had no tablet to scan.
         since: The start of a diff scan, or None for other scans.
         last_key: The last returned row's key, in Kudu's encoding, or None if no row was returned.
     """
 
-    __slots__ = ("last_key", "op_index", "since", "snapshot", "tablet_id")
+    __slots__ = ("last_key", "op_index", "since", "snapshot")
 
-    tablet_id: str
     op_index: int
     snapshot: int
     since: int | None
@@ -42,22 +46,31 @@ class ScanPosition(str):
     def __new__(cls, text: object) -> ScanPosition:
         """Parse a position. Raises InvalidArgument if the text is not one."""
         found = _FORM.fullmatch(text) if isinstance(text, str) else None
-        if found is None or _checksum(found.string[:-9]) != found[6]:       # it may have been cut on its way
+        if found is None or _checksum(found.string[:-9]) != found[5]:       # it may have been cut on its way
             raise InvalidArgument(f"{text!r:.80} is not a valid scan position",
                                   advice="an unmodified value of scanner.position")
         made = super().__new__(cls, text)
-        tablet_id, op_index, snapshot, since, last_key, _ = found.groups()
-        made.tablet_id, made.op_index, made.snapshot = tablet_id, int(op_index), int(snapshot)
+        op_index, snapshot, since, last_key, _ = found.groups()
+        made.op_index, made.snapshot = int(op_index), int(snapshot)
         made.since = None if since == "-" else int(since)
         made.last_key = None if last_key == "-" else bytes.fromhex(last_key)
         return made
 
     @classmethod
-    def of(cls, tablet_id: str, op_index: int, snapshot: int, since: int | None,
+    def of(cls, secret: str, op_index: int, snapshot: int, since: int | None,
            last_key: bytes | None, *, descending: bool = False) -> ScanPosition:
-        text = (f"{'d' if descending else 's'}1.{tablet_id}.{op_index}.{snapshot}.{'-' if since is None else since}."
-                f"{'-' if last_key is None else last_key.hex()}")
+        form, key = "d1" if descending else "s1", "-" if last_key is None else last_key.hex()
+        fields = f"{op_index}.{snapshot}.{'-' if since is None else since}.{key}"
+        signature = hmac.digest(secret.encode(), f"{form}.{fields}".encode(), "sha256")[:16]
+        text = f"{form}.{signature.hex()}.{fields}"
         return cls(f"{text}.{_checksum(text)}")
+
+    def require_signed_with(self, secret: str) -> None:
+        """Raise InvalidArgument unless a scan of the table with this secret has returned the position."""
+        if not hmac.compare_digest(self, self.of(secret, self.op_index, self.snapshot, self.since, self.last_key,
+                                                 descending=self.is_descending)):
+            raise InvalidArgument("the scan position was edited, belongs to another table, or is from a release before "
+                                  "0.8.0", advice="a scan from the first row")
 
     def require_key_of(self, schema: Schema) -> None:
         """Raise InvalidArgument unless the last key is a primary key of this schema."""

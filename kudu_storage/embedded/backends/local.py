@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
     def __init__(self, roots: ServerRoots, leader: SoleLeader, sink: WalSink, maintenance: Maintenance,
                  holder: FileHolder) -> None:
-        super().__init__(roots, leader.rows, leader)
+        super().__init__(roots, leader.rows, leader, maintenance.table_id)
         self.leader = leader
         self.sink = sink
         self.maintenance = maintenance

@@ -103,7 +103,7 @@ class FixedRows(TabletRows):
         history = tablet.history
         super().__init__(tablet.tablet_id, view, applied=read.newest, applied_index=read.applied.index, is_fixed=True,
                          history=replace(history, mark=min(history.mark, read.newest + 1)))
-        self.table_name = superblock.table_name
+        self.table_name, self.table_id = superblock.table_name, superblock.table_id
         self.version_column_id = version_column_id(superblock.message.extra_config)
         self.cache = cache
         self.is_sole_voter = is_sole_voter
@@ -213,7 +213,7 @@ class ReadOnlyTabletBackend(InProcessBackend):
                                                                 history_seconds)
         with uninterrupted:
             now = self._take()
-            super().__init__(roots, now, now)
+            super().__init__(roots, now, now, now.table_id)
 
     def refresh(self) -> None:
         """Update the view to include later writes, which costs as much as opening. Open scans keep their old view.
@@ -257,7 +257,7 @@ class ReadOnlyTabletBackend(InProcessBackend):
     def scan_opener(self) -> ScanOpener:
         """A scanner reads the view as it is when the scan is opened."""
         self.rows.require_usable()
-        return self.keeping(LocalOpener(lambda: self._source))
+        return self.keeping(LocalOpener(lambda: self._source, self._table_id))
 
     def __repr__(self) -> str:
         if self.closed:

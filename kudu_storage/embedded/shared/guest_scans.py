@@ -6,7 +6,7 @@ the rows that were returned.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -29,16 +29,18 @@ from kudu_storage.tablet.scans.scanner import ScanRequest
 class GuestOpener:
     """Implements ScanOpener."""
 
-    def __init__(self, rows: GuestRows) -> None:
-        self._rows, self.tablet_id = rows, rows.tablet_id
+    def __init__(self, rows: GuestRows, secret: Callable[[], str]) -> None:
+        self._rows, self._secret = rows, secret
+
+    def position_secret(self) -> str:
+        return self._secret()
 
     @property
     def schema(self) -> Schema:
         return self._rows.schema
 
     def open_scan(self, request: ScanRequest) -> OpenScan:
-        self._rows.require_usable()
-        return _GuestScan(self._rows, request._replace(wanted=replace(request.wanted, ordered=True)))
+        return _GuestScan(self._rows, request)
 
     def later_moment(self, latest: int) -> int:
         return latest       # The owner has done that for an ordered scan.
@@ -46,6 +48,8 @@ class GuestOpener:
 
 class _GuestScan(OpenScan):
     def __init__(self, rows: GuestRows, request: ScanRequest) -> None:
+        rows.require_usable()
+        request = request._replace(wanted=replace(request.wanted, ordered=True))
         self._rows, self._link = rows, rows.link
         self._wanted = request.wanted.copy()
         self._timeout = request.timeout
@@ -118,8 +122,8 @@ def fetch_range(rows: GuestRows, keys: WantedRange, at: int | None,
                 found = rows.link.call("short_range", *keys)
         if found:
             return found[0], found[1]
-    scan = GuestOpener(rows).open_scan(
-        ScanRequest(Wanted.of_range(keys), "latest" if at is None else "snapshot", at, None, None, timeout_s))
+    scan = _GuestScan(
+        rows, ScanRequest(Wanted.of_range(keys), "latest" if at is None else "snapshot", at, None, None, timeout_s))
     with contextlib.closing(scan):
         return tuple(scan.schema.names), list(scan.reading().tuples())
 

@@ -349,6 +349,11 @@ class Maintenance:
         return self._metadata.table_name
 
     @property
+    def table_id(self) -> str:
+        """The table's ID in the superblock."""
+        return self._metadata.message.table_id.decode("latin-1")
+
+    @property
     def extra_config(self) -> Any:
         """The superblock's TableExtraConfigPB."""
         return self._metadata.message.extra_config

@@ -19,14 +19,17 @@ CLOCKS_DIFFER: Final = hybrid_time.from_micros(1_000_000)
 class LocalOpener:
     """Implements ScanOpener. `current` returns the rows, which a read-only tablet may replace before the scan opens."""
 
-    def __init__(self, current: Callable[[], tuple[TabletRows, ReadClock]]) -> None:
-        self._current = current
+    def __init__(self, current: Callable[[], tuple[TabletRows, ReadClock]], table_id: str) -> None:
+        self._current, self._table_id = current, table_id
         self._rows, self._clock = current()
-        self.tablet_id = self._rows.tablet_id
 
     @property
     def schema(self) -> Schema:
         return self._rows.schema
+
+    def position_secret(self) -> str:
+        """The tablet's ID alone may have been chosen by the program, and errors show it."""
+        return self._table_id + self._rows.tablet_id
 
     def open_scan(self, request: ScanRequest) -> OpenScan:
         self._rows, self._clock = self._current()

@@ -66,10 +66,9 @@ class ScanOpener(Protocol):
     """Opens the scan of one scanner, in this process or in the owner of a shared tablet."""
 
     @property
-    def tablet_id(self) -> str: ...
-    @property
     def schema(self) -> Schema: ...
     def open_scan(self, request: ScanRequest) -> OpenScan: ...
+    def position_secret(self) -> str: ...
 
     def later_moment(self, latest: int) -> int:
         """Return a snapshot time that shows the same rows as `latest`, but stays above the history mark for longer."""
@@ -233,16 +232,13 @@ class ScanBuilder:
             position: The other scanner's `position`, or its text.
 
         Raises:
-            InvalidArgument: The position is invalid or belongs to another tablet. `open()` raises it if another
+            InvalidArgument: The position was edited or belongs to another tablet. `open()` raises it if another
                 snapshot is also set, if the position's history is gone, or if this replica lacks some of its
                 operations.
         """
         self._require_not_open()
         found = ScanPosition(position)
-        if found.tablet_id != self._opener.tablet_id:
-            raise InvalidArgument(f"the scan position belongs to tablet {found.tablet_id}, but this is tablet "
-                                  f"{self._opener.tablet_id}",
-                                  advice="a replica of that tablet")
+        found.require_signed_with(self._opener.position_secret())
         found.require_key_of(self._opener.schema)
         if self._since is None:
             self._since = found.since
@@ -390,7 +386,7 @@ class Scanner(ScanBuilder, ScanReads):
         if not self._wanted.ordered:
             raise not_ordered()
         scan = self._opened() if self._scan is None else self._scan     # also when it is closed
-        return ScanPosition.of(self._opener.tablet_id, scan.op_index, scan.moment, self._since,
+        return ScanPosition.of(self._opener.position_secret(), scan.op_index, scan.moment, self._since,
                                scan.last_key(self._reading_in_use), descending=self._wanted.is_descending)
 
     @property

@@ -7,6 +7,7 @@ import json
 import pickle
 import shutil
 import time
+import zlib
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
@@ -227,7 +228,19 @@ def test_a_position_is_plain_text(tablet: Tablet) -> None:
 
 
 def vars_of(position: ScanPosition) -> list[object]:
-    return [getattr(position, name) for name in ("tablet_id", "op_index", "snapshot", "since", "last_key")]
+    return [getattr(position, name) for name in ("op_index", "snapshot", "since", "last_key")]
+
+
+def test_a_position_cannot_be_forged_from_what_its_holder_knows(tablet: Tablet) -> None:
+    position = tablet.scanner().ordered().position
+    fields = position.split(".")[:-1]
+    assert tablet.tablet_id not in position
+    edits = [(0, "d1"), (1, tablet.tablet_id), (2, "123456"), (3, str(position.snapshot - 1)), (4, "1"), (5, "00")]
+    texts = [".".join([*fields[:place], value, *fields[place + 1:]]) for place, value in edits]
+    for forged in [*(f"{text}.{zlib.crc32(text.encode()):08x}" for text in texts),
+                   *(ScanPosition.of(guess, 0, 1, None, None) for guess in (tablet.tablet_id, fields[1], ""))]:
+        with pytest.raises(InvalidArgument, match=r"was edited.*before 0\.8\.0.*from the first row"):
+            tablet.scanner().resume(forged)
 
 
 def test_a_position_that_is_not_of_this_tablet_is_refused(tablet: Tablet, tmp_path: Path) -> None:
@@ -236,9 +249,9 @@ def test_a_position_that_is_not_of_this_tablet_is_refused(tablet: Tablet, tmp_pa
                   position.replace("s1", "s2")):
         with pytest.raises(InvalidArgument, match="not a valid scan position"):
             tablet.scanner().resume(wrong)      # type: ignore[arg-type]
-    elsewhere = ScanPosition.of(tablet.tablet_id, 0, position.snapshot, None, b"\0")
+    elsewhere = ScanPosition.of(tablet._backend.scan_opener().position_secret(), 0, position.snapshot, None, b"\0")
     with pytest.raises(InvalidArgument, match="different primary key"):
         tablet.scanner().resume(elsewhere)
     with Tablet.create(tmp_path / "other", schema(), **OPTIONS) as other, \
-            pytest.raises(InvalidArgument, match="belongs to tablet"):
+            pytest.raises(InvalidArgument, match="belongs to another table"):
         other.scanner().resume(position)

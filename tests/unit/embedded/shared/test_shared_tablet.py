@@ -283,6 +283,13 @@ def test_a_loop_that_closes_its_scanner_ends_quietly(owner, role, request):
         scanner.read_all_tuples()
 
 
+def test_the_owner_and_a_guest_accept_each_others_positions(owner, guest):
+    owner.insert_arrow(people(range(2)))
+    for one, other in ((owner, guest), (guest, owner)):
+        page = one.scan(limit=1).ordered()
+        assert [row[0] for row in (*page, *other.scan().resume(str(page.position)))] == [0, 1]
+
+
 def test_a_descending_scan_continues_with_the_next_owner(owner, guest, monkeypatch):
     monkeypatch.setattr(tablet_service, "_PART_BYTES", 1)
     owner.insert_arrow(people(range(1000)))
