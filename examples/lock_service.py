@@ -58,7 +58,7 @@ class Locks(consensus.StateMachine):
         self.held = json.loads(data)
 
 
-replica = consensus.RaftReplica(f"data/{ME}", me=ME, peers=PEERS, sm=Locks(), repair=True)
+replica = consensus.RaftReplica(f"data/{ME}", me=ME, peers=PEERS, sm=Locks())
 group = consensus.connect(PEERS)
 
 

@@ -67,4 +67,4 @@ if __name__ == "__main__":
     me, peers = sys.argv[1], dict(member.split("=") for member in sys.argv[2].split(","))
     os.makedirs(f"data/{me}", exist_ok=True)
     asyncio.run(consensus.RaftReplica(f"data/{me}/raft", me=me, peers=peers, sm=Replicated(f"data/{me}/accounts.db"),
-                                      join="--join" in sys.argv, admin=True, repair=True).serve_forever())
+                                      join="--join" in sys.argv, admin=True).serve_forever())

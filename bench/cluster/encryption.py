@@ -36,7 +36,7 @@ def flushed_rows(root: Path) -> int:
 
 def measure(rows: pyarrow.Table, is_ours: bool, encrypts: bool) -> Figures:
     flags = [*FLUSH, "--log_force_fsync_all=false", "--block_cache_capacity_mb=1",
-             f"--encrypt_data_at_rest={str(encrypts).lower()}"]
+             f"--encrypt_data_at_rest={str(encrypts).lower()}", "--encryption_key_provider=default"]
     with tempfile.TemporaryDirectory() as directory, \
             oracle.MiniCluster(programs(), Path(directory), int(not is_ours), ours=int(is_ours),
                                tserver_flags=flags) as cluster, kudu.Client(cluster.master_address) as client:

@@ -1,12 +1,12 @@
 """Says which callers may use the RPC services of a replica that has mutual TLS (certificate_files.M2)."""
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from kudu_storage.rpc.certificate_files import MEMBER
-from kudu_storage.rpc.services import CallRefused, Request, Requests, Service, ServiceRegistry
+from kudu_storage.rpc.services import CallRefused, Request, Requests, Service, ServiceRegistry, wrapped
 
 
 class MembersRegistry(ServiceRegistry):
@@ -18,13 +18,8 @@ class MembersRegistry(ServiceRegistry):
 
     def add(self, service: Service) -> None:
         if service.name != self._clients_service:
-            service = Service(service.name, _guarded(service.methods), service.feature_flags,
-                              together=_guarded(service.together))
+            service = wrapped(service, lambda _, handler: partial(_serve_members, handler))
         super().add(service)
-
-
-def _guarded(handlers: Mapping[str, Callable[[Any], Any]]) -> dict[str, Callable[[Any], Any]]:
-    return {method: partial(_serve_members, handler) for method, handler in handlers.items()}
 
 
 def _serve_members(handler: Callable[[Any], Any], call: Request | Requests) -> Any:

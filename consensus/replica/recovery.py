@@ -8,9 +8,10 @@ import contextlib
 import hashlib
 import logging
 import os
+import shlex
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from consensus.member.metadata import MetadataFile, make_directory
 from consensus.member.recovery import recovered_from
@@ -42,6 +43,7 @@ from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.manifest import remove_manifest
 from kudu_storage.wal.reader import list_segments
 
+ALONE: Final = "restore a backup of the group, since no other voter is known that could refill this member"
 _log = logging.getLogger(__name__)
 
 
@@ -78,7 +80,7 @@ def first_config(me: str, peers: Mapping[str, str], join: bool) -> Config:
 
 def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
                  open_log: Callable[[str, OpId], Log], provider: KeyProvider | None = None, *,
-                 repairs: bool = False, is_synced: bool = True) -> Found:
+                 repairs: bool = False, is_synced: bool = True, accept_loss: bool = False) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
     make_directory(directory, disk)
     if not exists(instance_file := os.path.join(directory, "instance")):
@@ -97,7 +99,12 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         metadata = MetadataFile.open(path, first, names, disk, term=term_after_loss(snapshot.last.term),
                                      make_origin=partial(restored_origin, snapshot))
     make_directory(os.path.join(directory, "snapshots"), disk)
-    if is_log_lost(wal, metadata, snapshot, me):    # Recreating the directory first would hide the loss after a crash.
+    way = way_after_loss_of_log(wal, metadata, snapshot, me)
+    if way is Way.REFUSE and not accept_loss:
+        raise CorruptionError("the log is missing", path=wal, advice=ALONE if snapshot is None else (
+            f"{ALONE}; or run `kudu-storage raft recover {shlex.quote(directory)} --force`, which gives up the "
+            f"operations after {snapshot.last}"))
+    if way is not Way.START:    # Recreating the directory first would hide the loss after a crash.
         metadata.forget(has_history=repairs or snapshot is not None)
     make_directory(wal, disk)
     if not metadata.origin.admitted and not list_segments(wal):
@@ -167,18 +174,14 @@ def _bytes_after(log: Log, index: int) -> int:
                if one.first_index is not None and one.last_index is not None and one.last_index > index)
 
 
-def is_log_lost(wal: str, metadata: MetadataFile, snapshot: StateSnapshot | None, me: str) -> bool:
-    """Return whether a log is gone, and no vote floor covers that. No segment need follow a leader's snapshot."""
+def way_after_loss_of_log(wal: str, metadata: MetadataFile, snapshot: StateSnapshot | None, me: str) -> Way:
+    """Return START unless a log is gone, and no vote floor covers that. No segment need follow a leader's snapshot."""
     log = State.MISSING if not is_dir(wal) else \
         State.INTACT if (os.listdir(wal) if snapshot else list_segments(wal)) else State.EMPTY
-    way = judge_replica(ReplicaFiles(
+    return judge_replica(ReplicaFiles(
         log, State.INTACT if snapshot else State.MISSING, has_peers=metadata.config.voters != (me,), term=metadata.term,
         config_index=metadata.config.opid_index, is_admitted=metadata.origin.admitted,
         has_vote_floor=metadata.origin.vote_floor.index > 0)).way
-    if way is Way.REFUSE and snapshot is not None:
-        _log.warning("the log of %s is missing, so it has lost any operations after %s", me, snapshot.last)
-        return False
-    return way is not Way.START
 
 
 def _members_of(scan: LogScan, names: Names) -> Config | None:

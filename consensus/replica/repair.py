@@ -1,7 +1,7 @@
 """Replaces a member's corrupt files by empty ones, which its leader then refills. Does blocking I/O.
 
 fs/files/verdict.py decides which files those are, and how the member votes meanwhile. A small record beside them
-is set aside alone. An operator allows repairs by `repair=True`, or for once by creating the signal file.
+is set aside alone. With `repair=False`, an operator allows one repair by creating the signal file.
 
 E1  The vote floor is durable before any file is moved. It is recorded even if nothing is to be repaired, because an
     operator may shorten the log next.
@@ -22,7 +22,7 @@ from consensus.member.metadata import MetadataFile, make_directory
 from consensus.raft.configuration import Config
 from consensus.raft.origin import UNKNOWN_FLOOR
 from consensus.replica.backups import backup_of
-from consensus.replica.recovery import Found, awaits_snapshot
+from consensus.replica.recovery import ALONE, Found, awaits_snapshot
 from consensus.replica.snapshots import read_snapshot
 from consensus.transport.configs import config_from, record_config
 from consensus.transport.extras import GROUP_ID_FIELD, new_origin
@@ -48,7 +48,6 @@ _PARTS: Final = {kinds.SEGMENT: LOG, kinds.SNAPSHOT: SNAPSHOT}
 _RECORDS: Final = ("addresses", "outcomes", "removal")
 _CHOOSE: Final = ("move its directory and its state machine's files away, and start it with all members in peers; or "
                   "stop the other group")
-_ALONE: Final = "restore a backup of the group, since no other voter is known that could refill this member"
 
 
 class Repair:
@@ -132,7 +131,7 @@ class Repair:
                 is_log_complete=part == SNAPSHOT and self._is_log_complete(),
                 state_index=0 if self._is_on_disk else None))
             if way is Way.REFUSE:
-                error.advice = error.advice if part == _STATE else _ALONE
+                error.advice = error.advice if part == _STATE or ALONE in (error.advice or "") else ALONE
                 raise error
             # The vote floor is durable before any file is moved (E1).
             if way is not Way.START_OVER and metadata is not None and end is not None:
@@ -153,7 +152,7 @@ class Repair:
     def _give_up_key(self, error: KuduStorageError) -> str:
         """All files have that key, also those of other groups in the directory. The instance file goes last."""
         if self._first.voters == (self._me,):
-            error.advice = f"restore this file, which has the member's key, or {_ALONE}"
+            error.advice = f"restore this file, which has the member's key, or {ALONE}"
         elif not self.is_signalled:
             error.advice = (f"restore this file, which has the member's key, or {_by_signal(self._signal)}; its peers "
                             "then refill it")
@@ -240,13 +239,13 @@ class Repair:
 
 def advise(error: BaseException) -> None:
     """Replace the advice about a running member's segment, which is meant for a log without peers."""
-    if isinstance(error, CorruptionError) and error.segment is not None and error.advice != _ALONE:
+    if isinstance(error, CorruptionError) and error.segment is not None and error.advice != ALONE:
         log = Path(error.path or "").parent
         error.advice = _with_peers(kinds.REPAIR_SIGNAL.path(log.parent.parent, log.name))
 
 
 def _with_peers(signal: str) -> str:
-    return f"start this member with repair=True, or {_by_signal(signal)}; its peers then refill it"
+    return f"start this member without repair=False, or {_by_signal(signal)}; its peers then refill it"
 
 
 def _by_signal(signal: str) -> str:

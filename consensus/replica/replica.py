@@ -70,6 +70,7 @@ from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile
 from consensus.replica.versions import Versions
 from consensus.transport import Endpoint, KrpcTransport
+from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import methods_of
 from consensus.transport.configs import config_from
 from consensus.transport.extras import GROUP_ID_FIELD
@@ -98,7 +99,7 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.set_aside import COPIES_MAX, copies_set_aside, remove_surplus_copies, set_aside
 from kudu_storage.protos import pb
-from kudu_storage.rpc.certificate_files import Tls, check_tls
+from kudu_storage.rpc.certificate_files import Tls, check_tls, server_options
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.options import check_scrub
@@ -129,7 +130,7 @@ class RaftReplica(ReplicaCalls):
                  clock: Clock | None = None, random: Random | None = None, tls: Tls | None = None,
                  key: bytes | None = None, admin: bool | str | Iterable[str] = False,
                  scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None,
-                 repair: bool = False) -> None:
+                 repair: bool = True, insecure: bool = False) -> None:
         """Configure the replica. No file is opened before `start()`.
 
         Args:
@@ -155,7 +156,8 @@ class RaftReplica(ReplicaCalls):
             disk: The `kudu_storage.fs.Disk` that all writes go through. By default, a new one.
             clock: A replacement for the system clocks, for tests.
             random: A replacement for the source of random numbers, for tests.
-            tls: The certificates with which to require mutual TLS of all members and clients.
+            tls: The certificates with which to require mutual TLS of all members and clients. Without it, the replica
+                listens only on the loopback interface, and admits only its own user and root.
             key: 32 secret bytes with which a new replica encrypts its files. It then needs them at each start. Each
                 member can have its own key. The files of a `DiskStateMachine` itself are not encrypted.
             admin: Serve the calls of clients that change or copy the group, such as `add()` and `backup()`. It is True
@@ -165,8 +167,10 @@ class RaftReplica(ReplicaCalls):
             scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
             repair: If the start or the scrub finds corrupt files, move them to `set-aside/` and get the operations from
                 the leader again. After a scrub, a state machine in memory without snapshots needs a restart for that,
-                so its replica stops. The file `TABLET_ID.repair` in `dir` does the same until the replica is ready,
-                and also lets the leader's snapshot replace a state on disk that is ahead of the log.
+                so its replica stops. The only voter of a group keeps its files. With False, the file
+                `TABLET_ID.repair` in `dir` allows repairs until the replica is ready. Only that file lets the leader's
+                snapshot replace a state on disk that is ahead of the log.
+            insecure: Without `tls`, listen beyond the loopback interface, and admit all users and private addresses.
         """
         check_machine(sm)
         self._key_provider = provider_of(key)
@@ -177,9 +181,11 @@ class RaftReplica(ReplicaCalls):
         check_group(group)
         check_timing(timing or TIMING)
         check_tls(tls)
+        self._server_options = server_options(tls, insecure)
+        if transport is not None and (tls is not None or insecure):
+            raise InvalidArgument("tls and insecure apply only to the default transport, so they cannot be given with "
+                                  "another")
         if tls is not None:
-            if transport is not None:
-                raise InvalidArgument("tls applies only to the default transport, so it cannot be given with another")
             tls.check_member()
         # Within one process, members need no addresses.
         by_wire = transport is None or isinstance(transport, KrpcTransport)
@@ -200,6 +206,8 @@ class RaftReplica(ReplicaCalls):
         """The state machine."""
         self._has_snapshots = sm.has_snapshots()
         self._first = first_config(me, peers, join)
+        if transport is None:
+            self._server_options.check_host(split_address(peers[me])[0])
         self._peers = peers
         self._timing = timing or TIMING
         self._disk = Disk() if disk is None else disk
@@ -278,7 +286,7 @@ class RaftReplica(ReplicaCalls):
             self._started.set_result(None)
 
     async def _start(self) -> None:
-        self._transport = self._given_transport or _krpc(self.name, self._peers, self.tablet_id, self, self._tls)
+        self._transport = self._given_transport or self._default_transport()
         for name in self._peers:
             self._transport.names.add(name)
         self._repair = Repair(self.folder, self.tablet_id, self.name, self._first, self._transport.names, self._disk,
@@ -301,6 +309,16 @@ class RaftReplica(ReplicaCalls):
         self._run(member)
         if self._repair.is_signalled:
             self._spawn(self._end_signalled_repair())
+
+    def _default_transport(self) -> Network:
+        """Create the Kudu RPC transport, which listens at this replica's address."""
+        secured: dict[str, Any] = {} if self._tls is None else {
+            "connection_options": self._tls.calling(default_options()),
+            "registry": MembersRegistry(methods_of(self.tablet_id).service)}
+        endpoint = Endpoint(self.name, self._peers[self.name], peers=self._peers, server_options=self._server_options,
+                            **secured)
+        transport: Any = CopyingTransport(endpoint, self.tablet_id, Admin(self), self.spool())
+        return transport  # type: ignore[no-any-return]  # its calls are its own; all else is as Network says
 
     async def _open_and_restore(self) -> Found:
         opening = in_thread(self._open)
@@ -853,13 +871,3 @@ async def _keep_fresh(tls: Tls) -> None:
     while True:
         await to_the_end(tls.refresh)
         await asyncio.sleep(TLS_REFRESH_S)
-
-
-def _krpc(me: str, peers: Mapping[str, str], tablet_id: str, replica: RaftReplica, tls: Tls | None) -> Network:
-    """Create the Kudu RPC transport, which listens at the address of `me`."""
-    secured: dict[str, Any] = {} if tls is None else {
-        "connection_options": tls.calling(default_options()), "server_options": tls.server_options,
-        "registry": MembersRegistry(methods_of(tablet_id).service)}
-    transport: Any = CopyingTransport(Endpoint(me, peers[me], peers=peers, **secured), tablet_id, Admin(replica),
-                                      replica.spool())
-    return transport  # type: ignore[no-any-return]  # its calls are its own; all else is as Network says

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.rpc.services import Service, only_for
+from kudu_storage.rpc.services import Service, only_for, wrapped
 
 
 class Callers(enum.Flag):
@@ -49,11 +49,7 @@ class Access:
 
     def guarded(self, service: Service, callers: Callers, **exceptions: Callers) -> Service:
         """Return the service restricted to `callers`. `exceptions` overrides that for single methods."""
-        def guard(handlers: dict[str, Any]) -> dict[str, Any]:
-            return {method: self._guard(handler, exceptions.get(method, callers))
-                    for method, handler in handlers.items()}
-
-        return Service(service.name, guard(service.methods), service.feature_flags, together=guard(service.together))
+        return wrapped(service, lambda method, handler: self._guard(handler, exceptions.get(method, callers)))
 
     def _guard(self, handler: Callable[[Any], Any], callers: Callers) -> Callable[[Any], Any]:
         superusers = frozenset() if callers is Callers.SERVICE_USER_ONLY else self._superusers

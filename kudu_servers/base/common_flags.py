@@ -12,6 +12,7 @@ from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.space import ONE_PERCENT
 
+SELF: Final = "self"        # as the value of --trusted_subnets
 _PAGE_FLAGS: Final = (
     Flag("webserver_enabled", True, "Serve the web pages and metrics. Requires the extra `pages`."),
     Flag("webserver_interface", "",
@@ -81,7 +82,8 @@ COMMON_FLAGS: Final = (
          "Milliseconds after which an idle RPC connection is closed. -1 keeps idle connections open.", least=INT32[0]),
     Flag("trusted_subnets", "",
          "Comma-separated subnets, in CIDR notation, from which unauthenticated or unencrypted connections are "
-         "accepted. Default: private and local subnets. An explicit empty value trusts none.", protects=True),
+         "accepted. Default: private subnets, and this machine. An explicit empty value trusts none, and `self` only "
+         "the server's own user and root, on the loopback interface.", protects=True),
     *SECURITY_FLAGS,
     Flag("superuser_acl", "",
          "Comma-separated users who may administer the server. Default: the user that the server runs as.",

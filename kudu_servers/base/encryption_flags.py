@@ -8,7 +8,7 @@ from typing import Final
 from kudu_servers.base.flags import Flag, Flags
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.former_names import logger_name
-from kudu_storage.fs.files.key_providers import DEFAULT_PROVIDER_WARNING, DefaultProvider, KeyProvider
+from kudu_storage.fs.files.key_providers import DEFAULT_PROVIDER_WARNING, DefaultProvider, KeyProvider, UnnamedProvider
 from kudu_storage.keys.options import KeyOptions
 from kudu_storage.rpc.negotiation import Keytab
 
@@ -21,7 +21,8 @@ ENCRYPTION_FLAGS: Final = (
     Flag("encryption_key_cmd", "", "Command that prints the cluster key, in place of --encryption_key_file.",
          sensitive=True),
     Flag("encryption_key_provider", "default",
-         "Provider of the server key, if there is no key file or command. The default provider protects nothing.",
+         "Provider of the server key, if there is no key file or command. The default provider protects nothing, so "
+         "new directories get it only if this flag names it.",
          choices=("default", "ranger-kms"), protects=True),
     Flag("ranger_kms_url", "", "Comma-separated URLs of the KMS, which are tried in order."),
     Flag("encryption_cluster_key_name", "kudu_cluster_key", "Name of the cluster key in the KMS."),
@@ -48,4 +49,4 @@ def key_provider(flags: Flags, keytab: Keytab | None) -> KeyProvider | None:
     if sources:     # such as an unset variable of the shell
         raise InvalidArgument(f"--{sources[0]} must not be empty")
     _log.warning("%s", DEFAULT_PROVIDER_WARNING)
-    return DefaultProvider()
+    return DefaultProvider() if "encryption_key_provider" in flags.given else UnnamedProvider()

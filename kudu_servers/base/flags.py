@@ -135,6 +135,7 @@ class Flags:
         """
         self.known = {flag.name: flag for flag in known}
         self.given: dict[str, Value] = {}
+        self.implied: dict[str, Value] = {}                 # Values that take the place of defaults.
         self.warnings: list[str] = []
         self.checks: list[Callable[[Flags], None]] = []     # each raises InvalidArgument for inconsistent values
         self._unused: dict[str, Value] = {}                 # Forced values that are shown, but never used (F4).
@@ -153,15 +154,15 @@ class Flags:
                 self.warnings.append(f"--{name}={text_of(given)} is treated as {text_of(used)}")
 
     def __getitem__(self, name: str) -> Any:
-        return self.given.get(name, self.known[name].default)
+        return self.given[name] if name in self.given else self.implied.get(name, self.known[name].default)
 
     def was_set(self, name: str) -> bool:
-        """Whether the flag was given at the start or changed since."""
-        return name in self.given or name in self._unused
+        """Whether the flag was given at the start, changed since, or implied."""
+        return name in self.given or name in self._unused or self[name] != self.known[name].default
 
     def latest(self, name: str) -> Value:
         """The value that was set last, whether or not the server uses it (F4)."""
-        return self._unused[name] if name in self._unused else self.given.get(name, self.known[name].default)
+        return self._unused[name] if name in self._unused else self.given.get(name, self[name])
 
     def shown(self, name: str, redacts: bool) -> str:
         """Return a flag's value for display, redacted if necessary."""
@@ -194,6 +195,12 @@ class Flags:
             self.given = before
             self._notify(name)
             raise
+
+    def imply(self, name: str, value: Value) -> None:
+        """Give a flag a value that follows from other settings. It counts unless the flag is given."""
+        if self.implied.get(name) != value:
+            self.implied[name] = value
+            self._notify(name)
 
     def watch(self, watcher: Callable[[], None], names: Collection[str] = ()) -> None:
         """Call the watcher now, and after each change of one of these flags. No names means any flag."""

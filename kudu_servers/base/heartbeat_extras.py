@@ -18,7 +18,7 @@ _LACKS_SPACE_FIELD: Final = 2001
 _LACKS_SPACE: Final = b"\x88\x7d\x01"
 VITALS_FIELD: Final = 2002          # bytes, in a heartbeat of a tablet server
 _CERTIFICATE_FIELD: Final = 2003    # CertificatePB, in a heartbeat
-_ENFORCES_ACCESS_FIELD: Final = 2030        # one byte, 0 or 1, in a heartbeat
+_ENFORCES_ACCESS_FIELD: Final = 2030        # one byte, 0 or 1, in a heartbeat and in its response
 # In a heartbeat's response, the leader master announces the addresses of tablet servers (master/leader/addresses.py).
 _CURSOR_FIELD: Final = 2010         # bytes, in the request and in the response
 _ANNOUNCED_FIELD: Final = 2011      # repeated TSInfoPB
@@ -50,14 +50,14 @@ def certificate_of(heartbeat: pb.TSHeartbeatRequestPB) -> pb.CertificatePB | Non
     return found if found.IsInitialized() else None
 
 
-def put_enforces_access(heartbeat: pb.TSHeartbeatRequestPB, enforces: bool) -> None:
-    """Tell the master the present value of --tserver_enforce_access_control."""
-    put_bytes(heartbeat, _ENFORCES_ACCESS_FIELD, bytes([enforces]))
+def put_enforces_access(message: pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB, enforces: bool) -> None:
+    """Say whether a tablet server checks authorization tokens, or whether a master has a policy."""
+    put_bytes(message, _ENFORCES_ACCESS_FIELD, bytes([enforces]))
 
 
-def enforces_access(heartbeat: pb.TSHeartbeatRequestPB) -> bool | None:
-    """Return what `put_enforces_access` has added. Kudu's servers, and ours up to release 0.3.0, add nothing."""
-    return next((value == b"\1" for value in bytes_of(heartbeat, _ENFORCES_ACCESS_FIELD)), None)
+def enforces_access(message: pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB) -> bool | None:
+    """Return what `put_enforces_access` has added. Kudu's servers, and our masters up to 0.7.0, add nothing."""
+    return next((value == b"\1" for value in bytes_of(message, _ENFORCES_ACCESS_FIELD)), None)
 
 
 def put_cursor(message: pb.TSHeartbeatRequestPB | pb.TSHeartbeatResponsePB, cursor: bytes) -> None:

@@ -12,8 +12,8 @@ from kudu_storage.rpc.certificate_files import Tls
 # Kudu's default. It is also what OpenSSL offers, and Python cannot change that.
 TLS_13_CIPHERS: Final = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 _DEFAULTS: Final = SecurityOptions()
-_BY_NAME: Final = ("keytab_file", "enable_jwt_token_auth", "superuser_acl", "user_acl",
-                   "tserver_enforce_access_control", "authz_policy_file")
+# These would exclude no user if a client could claim any name.
+_NEED_AUTHENTICATION: Final = ("keytab_file", "rpc_member_names", "superuser_acl", "user_acl", "authz_policy_file")
 
 
 def _flag(name: str, text: str, **limits: Any) -> Flag:
@@ -23,7 +23,8 @@ def _flag(name: str, text: str, **limits: Any) -> Flag:
 SECURITY_FLAGS: Final = (
     _flag("rpc_authentication",
           "Whether RPC connections must authenticate: disabled, optional or required. Only required rejects "
-          "unauthenticated clients; it needs --keytab_file or --rpc_member_names.", choices=LEVELS),
+          "unauthenticated clients; it needs --keytab_file or --rpc_member_names. It is the default with one of those, "
+          "an access list or a policy.", choices=LEVELS),
     _flag("rpc_encryption",
           "Whether RPC connections use TLS: disabled, optional or required. With required, peers without TLS are "
           "rejected.", choices=LEVELS),
@@ -66,7 +67,14 @@ SECURITY_FLAGS: Final = (
 
 
 def security_options(flags: Flags) -> SecurityOptions:
-    """Raises InvalidArgument."""
+    """Set the flags that others imply, and return the options. Raises InvalidArgument."""
+    causes = [name for name in _NEED_AUTHENTICATION if flags.given.get(name, "") not in ("", "*")]
+    if causes and "rpc_authentication" not in flags.given:
+        if not (flags["keytab_file"] or flags["rpc_member_names"]):
+            raise InvalidArgument(f"--{causes[0]} would exclude no user, because this server cannot authenticate users",
+                                  advice="Kerberos (--keytab_file) or mutual TLS (--rpc_member_names); or "
+                                         "--rpc_authentication=optional, which lets clients claim any user name")
+        flags.imply("rpc_authentication", "required")
     return SecurityOptions(**{each.name: flags[each.name] for each in fields(SecurityOptions)
                               if each.name in flags.known})
 
@@ -81,13 +89,6 @@ def mutual_tls_flags(tls: Tls) -> dict[str, object]:
             "rpc_private_key_file": given["key"], "rpc_ca_certificate_file": given["ca"],
             "rpc_member_names": ",".join(given["members"]),
             "allow_world_readable_credentials": True}       # Tls accepts such a key, as Kubernetes mounts it.
-
-
-def unenforced_access_flags(flags: Flags) -> list[str]:
-    """Return the given access flags that cannot be enforced, because authentication is not required."""
-    if flags["rpc_authentication"] == "required":
-        return []
-    return [name for name in _BY_NAME if name in flags.given and flags[name] != flags.known[name].default]
 
 
 def mentions_tls(flags: Flags) -> bool:

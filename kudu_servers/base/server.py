@@ -22,7 +22,7 @@ from consensus.transport.peers import default_options
 from consensus.transport.ports import TabletCopier
 from kudu_servers.base.access import Access, Callers
 from kudu_servers.base.clock_bound import ClockBound
-from kudu_servers.base.common_flags import addresses_of
+from kudu_servers.base.common_flags import SELF, addresses_of
 from kudu_servers.base.directories import open_directories
 from kudu_servers.base.encryption_flags import key_provider
 from kudu_servers.base.fault_flags import negotiation_faults
@@ -32,7 +32,7 @@ from kudu_servers.base.health import HealthService
 from kudu_servers.base.memory import MemoryLimit
 from kudu_servers.base.reloading import Reloader
 from kudu_servers.base.replica_flags import scrub_options
-from kudu_servers.base.security_flags import mentions_tls, security_options, unenforced_access_flags
+from kudu_servers.base.security_flags import mentions_tls, security_options
 from kudu_servers.base.space import SpaceMonitor
 from kudu_servers.base.traces import Traces
 from kudu_servers.base.web import WebPort
@@ -86,7 +86,11 @@ class ServerBase:
         for address in self.advertised:
             check_callable(join_address(*address), "this server")
         self.bound: list[tuple[str, int]] = []
-        self._subnets = trusted_subnets(flags["trusted_subnets"] if "trusted_subnets" in flags.given else None)
+        self._is_on_loopback = all(host == "localhost" or is_loopback(host) for host, _ in self._bind)
+        subnets = flags["trusted_subnets"] if "trusted_subnets" in flags.given else None
+        if subnets == SELF and not self._is_on_loopback:
+            raise InvalidArgument(f"--trusted_subnets={SELF} needs --rpc_bind_addresses on the loopback interface")
+        self._subnets = None if subnets == SELF else trusted_subnets(subnets)
         self.keyring = Keyring(security_options(flags))
         flags.watch(self._tune_negotiation)
         self.access = self._access_lists()
@@ -109,7 +113,6 @@ class ServerBase:
                       is_service_superuser=self.keyring.is_mutual)
 
     async def _open_keyring(self) -> None:
-        is_local = all(host == "localhost" or is_loopback(host) for host, _ in self._bind)
         keyring, options = self.keyring, self.keyring.options
         paths = options.rpc_certificate_file, options.rpc_private_key_file, options.rpc_ca_certificate_file
         if keyring.is_mutual:
@@ -119,11 +122,11 @@ class ServerBase:
             await self.reloader.watch("rpc_certificate_file", paths, keyring.load_certificate, keyring.use_certificate)
         if options.enable_jwt_token_auth and options.jwks_file_path:
             await self.reloader.watch("jwks_file_path", [options.jwks_file_path], keyring.load_jwks, keyring.use_jwks)
-        await in_thread(lambda: keyring.open(may_wait=is_local and not mentions_tls(self.flags)))
+        await in_thread(lambda: keyring.open(may_wait=self._is_on_loopback and not mentions_tls(self.flags)))
         self.access = self._access_lists()      # a keytab names another service user
-        if idle := unenforced_access_flags(self.flags):
-            _log.warning("--%s can be bypassed: unauthenticated clients can claim any user name; try: "
-                         "--rpc_authentication=required", " and --".join(idle))
+        if options.enable_jwt_token_auth and not keyring.terms.require_authentication:
+            _log.warning("--enable_jwt_token_auth can be bypassed: unauthenticated clients can claim any user name; "
+                         "try: --rpc_authentication=required")
 
     def _tune_negotiation(self) -> None:
         self.keyring.terms.logs_traces = self.flags["rpc_trace_negotiation"]

@@ -27,7 +27,8 @@ def _timeout(default_s: float, text: str = "Time to wait.") -> Callable[[Callabl
 @click.option("--me", metavar="NAME", help="This node's name in --peers.")
 @click.option("--peers", metavar="NAME=HOST:PORT,...", help="The nodes of the group, including this one.")
 @click.option("--listen", metavar="HOST[:PORT]", help="Where to listen, if that is not the node's address.")
-@click.option("--insecure", is_flag=True, default=None, help="Allow listening beyond the loopback without TLS.")
+@click.option("--insecure", is_flag=True, default=None,
+              help="Without TLS, listen beyond the loopback, and admit other users than this one and root.")
 @click.option("--memory_limit", type=Bytes(), metavar="SIZE", help="Memory for unflushed rows, caches and scans.")
 @click.option("--web_port", type=int, metavar="PORT", help="Serve pages and metrics on this port and the next.")
 @click.option("--flags", metavar="NAME=VALUE", multiple=True,

@@ -10,7 +10,7 @@ from consensus.replica.address_book import open_book
 from consensus.replica.backups import tablet_ids_in
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.outcome_file import read_stored, write_stored
-from consensus.replica.recovery import check_log_start, is_log_lost, open_replica, tablet_id_of
+from consensus.replica.recovery import check_log_start, open_replica, tablet_id_of, way_after_loss_of_log
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, read_snapshot, snapshot_path
 from consensus.transport.configs import config_record
@@ -24,6 +24,7 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.server_keys import unlock
+from kudu_storage.fs.files.verdict import Way
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.protos import pb
 from kudu_storage.wal.fill.torn_tail import torn_tail
@@ -67,7 +68,7 @@ class Survivor:
                     self.last, self.last_timestamp = log.last, log.get(log.last.index).timestamp
         tail = torn_tail(wal, was_synced=False) if is_dir(wal) else None
         floor = max(self.origin.vote_floor, read_losses(wal).former_end, tail.end if tail else MINIMUM_OPID)
-        if is_log_lost(wal, metadata, snapshot, self.name):
+        if way_after_loss_of_log(wal, metadata, snapshot, self.name) is not Way.START:
             floor = UNKNOWN_FLOOR
         self.lacks_acknowledged = floor > self.last
         self.was_shortened = self.lacks_acknowledged and bool(self.origin.lost_term or floor > self.origin.vote_floor)
@@ -79,7 +80,7 @@ class Survivor:
         """Commit a config with only this member, and return its term. After a crash, it may be repeated."""
         names, disk = self._names, self._disk
         found = open_replica(self._directory, self.name, self.tablet_id, self.config, names, disk, self._open_log,
-                             self._provider)
+                             self._provider, accept_loss=True)
         with found.log as log:
             metadata, own = found.metadata, self.config.peer(self.name)
             term, index = term_after_loss(max(metadata.term, self.last.term)), found.recovered.last_index + 1

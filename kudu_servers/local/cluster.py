@@ -37,7 +37,8 @@ _LOG_TAIL_BYTES: Final = 2000
 class LocalCluster:
     """A cluster of server processes on 127.0.0.1, for tests and experiments.
 
-    It runs within a `with` block, or from `start()` to `close()`, and never outlives this process.
+    It runs within a `with` block, or from `start()` to `close()`, and never outlives this process. Our servers
+    admit only this user and root, unless `flags` has `trusted_subnets`.
 
     Args:
         tservers: Number of tablet servers, at most 100. With fewer than three, tables have one replica by default.

@@ -10,7 +10,7 @@ from typing import Final
 
 from kudu_servers.base.flags import text_of
 from kudu_servers.local.layout import LocalServer
-from kudu_servers.local.supervisor import HOST
+from kudu_servers.local.supervisor import HOST, PRIVATE
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.fs.files.presence import is_dir, is_file
@@ -65,7 +65,7 @@ def _reserves(directory: Path) -> list[str]:
 def find_engine(name: str) -> Engine:
     """Return the engine with this name. Raises InvalidArgument, or NotFound if Apache Kudu's binaries are missing."""
     if name == "ours":
-        return Engine({kind: [kind] for kind in _KINDS}, {})
+        return Engine({kind: [kind, PRIVATE] for kind in _KINDS}, {})
     if name != "real":
         raise InvalidArgument(f'engine must be "ours" or "real", not {name!r:.40}')
     programs = {kind: _real_program(f"kudu-{kind}") for kind in _KINDS}

@@ -70,6 +70,10 @@ class Authorizer:
             raise MasterRefusal("the policy file has changed while it was reloaded", AppStatus.ABORTED)
 
     @property
+    def has_policy(self) -> bool:
+        return self._watch is not None
+
+    @property
     def checksum(self) -> int:
         """The checksum of the policy in use, or 0 without one."""
         return 0 if self._watch is None else self._watch.value.checksum

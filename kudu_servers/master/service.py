@@ -20,7 +20,13 @@ from consensus.transport.addresses import join_address, split_address
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.access import Callers
 from kudu_servers.base.generic import printable
-from kudu_servers.base.heartbeat_extras import certificate_of, cursor_of, enforces_access, lacks_space
+from kudu_servers.base.heartbeat_extras import (
+    certificate_of,
+    cursor_of,
+    enforces_access,
+    lacks_space,
+    put_enforces_access,
+)
 from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.vitals_wire import vitals_of
 from kudu_servers.master.authorization import enforcement_warning
@@ -179,6 +185,7 @@ class MasterService:
         leader = (await self._settled(request)).leader
         response.master_instance.CopyFrom(self._instance)
         put_master_list(response, self._master_list())
+        put_enforces_access(response, self._authorizer.has_policy)
         response.needs_reregister, response.leader_master = server is None, leader is not None and leader.leads
         if leader is None or not leader.leads:
             return

@@ -81,7 +81,7 @@ class Node:
                 of exactly these nodes; later they only help to find it, and give this node's own address. Without
                 `peers`, a new node is a group by itself, on free ports of the loopback.
             tls: The certificate files for mutual TLS. Clients without a certificate are refused.
-            insecure: Allow listening beyond the loopback without `tls`.
+            insecure: Without `tls`, listen beyond the loopback, and admit other users than this one and root.
             listen: The host, or `host:port`, to listen on, if that is not the node's address, as in a container.
             memory_limit: The bytes for unflushed rows, caches and scans together, such as "2GiB".
             web_port: Serve the tablet server's pages and metrics on this port of the loopback, and the master's on the

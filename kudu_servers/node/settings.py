@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from consensus.raft.configuration import VOTERS_MAX
 from consensus.transport.addresses import check_callable, join_address, split_address
+from kudu_servers.base.common_flags import SELF
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.security_flags import mutual_tls_flags
 from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
@@ -18,8 +19,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER
-from kudu_storage.rpc.certificate_files import Tls, check_tls
-from kudu_storage.rpc.link import is_loopback
+from kudu_storage.rpc.certificate_files import Tls, check_tls, server_options
 
 DEFAULT_NAME: Final = "local"
 MACHINE_PREFIX: Final = "node:"         # A node's tablet server registers with this and its name as --machine_name.
@@ -125,9 +125,7 @@ class Settings:
         if self.listen is not None:
             has_port = re.search(r"(^[^:]*|\]):\d+$", self.listen)
             host, port = split_address(self.listen) if has_port else (self.listen.strip("[]"), port)
-        if self.tls is None and not self.insecure and host != "localhost" and not is_loopback(host):
-            raise InvalidArgument(f"without TLS, anyone who can reach {host} could read and change all tables",
-                                  advice="tls=Tls(...), or insecure=True if the network is trusted")
+        server_options(self.tls, self.insecure).check_host(host)
         return join_address(*split_address(join_address(host, port)))
 
     def master_flags(self, directory: str, address: str, members: Iterable[str]) -> dict[str, Any]:
@@ -149,7 +147,8 @@ class Settings:
 
     def _common(self, known: Iterable[Any]) -> dict[str, Any]:
         given = {flag.name: self.flags[flag.name] for flag in known if flag.name in self.flags}
-        return {"log_force_fsync_all": True, **given, **(mutual_tls_flags(self.tls) if self.tls else {})}
+        private = {"trusted_subnets": SELF} if server_options(self.tls, self.insecure).is_private else {}
+        return {"log_force_fsync_all": True, **private, **given, **(mutual_tls_flags(self.tls) if self.tls else {})}
 
     def _addresses(self, advertised: str, bound: str, web_offset: int) -> dict[str, Any]:
         web = {} if self.web_port is None else {"webserver_port": self.web_port + web_offset}

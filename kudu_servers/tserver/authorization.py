@@ -5,12 +5,15 @@
  A2  A column counts as read if the scan projects it, filters by it or is ordered by it. A row count reads all columns.
  A3  Only a scan's first RPC is checked. Its scanner then belongs to that user.
  A4  A write with an expectation or an increment returns stored values, so it counts as reading all columns.
+ A5  Unless the flag is given, it is on while a master has a policy. A server that authenticates its clients serves only
+     superusers and servers until it knows that, and while it cannot verify tokens.
 May not touch: files. Runs on the event loop.
 """
 from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consensus.transport.codes import TabletRefusal
@@ -22,9 +25,10 @@ from kudu_storage.errors import AuthenticationRefused
 from kudu_storage.local_replica.replicated import Proposal
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.core.codes import RpcCode
-from kudu_storage.rpc.services import CallRefused, Handler, Request, parse_message
+from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message, wrapped
 from kudu_storage.table.wire_conditions import ONLY_ATOMIC
 
+ENFORCES: Final = "tserver_enforce_access_control"
 _RENEW: Final = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN
 _ORDERED: Final = 2         # of kudu.OrderMode
 _IS_DELETED: Final = 18     # of kudu.DataType
@@ -120,6 +124,16 @@ class TableAccess:
         if granted.table_privilege.table_id.encode() != tablet.superblock.table_id:
             raise _refused("authorization token is for the wrong table ID")
         return granted.table_privilege
+
+
+def withheld(service: Service, access: Access, why: str) -> Service:
+    """Return a service that tells ordinary users to try again later (A5)."""
+    def serve(handler: Callable[[Any], Any], call: Any) -> Any:
+        if not access.is_trusted(call.peer.user):
+            raise CallRefused(f"Service unavailable: {why}", code=RpcCode.ERROR_UNAVAILABLE)
+        return handler(call)
+
+    return wrapped(service, lambda _, handler: partial(serve, handler))
 
 
 def _may_read_all(may: pb.TablePrivilegePB, tablet: ReplicatedTablet) -> bool:

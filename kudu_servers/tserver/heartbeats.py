@@ -19,10 +19,17 @@ from typing import Any, Final
 from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.generic import printable
-from kudu_servers.base.heartbeat_extras import mark_lacking_space, put_certificate, put_cursor, put_enforces_access
+from kudu_servers.base.heartbeat_extras import (
+    enforces_access,
+    mark_lacking_space,
+    put_certificate,
+    put_cursor,
+    put_enforces_access,
+)
 from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.server import ServerBase
 from kudu_servers.base.vitals_wire import put_vitals
+from kudu_servers.tserver.authorization import ENFORCES
 from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
@@ -55,6 +62,7 @@ class Heartbeater:
 
     Attributes:
         uuid, masters: What the master has last said of itself and of its cluster. They are empty until then.
+        has_policy: Whether the master has a policy of privileges, or None until it has responded.
         trouble: Why the last heartbeat has failed, or None.
         needs_new_connection: The master's name is resolved again before the next heartbeat.
     """
@@ -71,6 +79,7 @@ class Heartbeater:
         self._due = asyncio.Event()
         self._sequence, self._all_masters, self._on_attempt = sequence, all_masters, on_attempt
         self.uuid, self.masters = b"", MasterList()
+        self.has_policy: bool | None = None
         self.trouble: str | None = None
         self._is_registered = self._leads = False
         self._full_at = 0.0         # when the next full report is due
@@ -166,6 +175,7 @@ class Heartbeater:
                 await self._relocation.rejected_as_duplicate(str(response.error.status.message))
             return str(response.error.status.message)
         self._base.keyring.take_heartbeat(response)
+        self.has_policy = bool(enforces_access(response))
         if response.leader_master and not response.needs_reregister:
             await self._relocation.accepted(cursor, response)
         if not self._is_registered and not response.needs_reregister:
@@ -206,7 +216,8 @@ class Heartbeater:
             management = request.replica_management_info
             management.replacement_scheme = management.PREPARE_REPLACEMENT_BEFORE_EVICTION
         put_cursor(request, self._relocation.cursor)
-        put_enforces_access(request, self._base.flags["tserver_enforce_access_control"])
+        will_follow = self.has_policy is None and ENFORCES not in self._base.flags.given
+        put_enforces_access(request, will_follow or self._base.flags[ENFORCES])
         if self._base.space.shortage is not None:
             mark_lacking_space(request)
         put_vitals(request, self._vitals.latest)

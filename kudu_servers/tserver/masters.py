@@ -36,8 +36,10 @@ class Masters:
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
-    def start(self, new_heartbeater: Callable[[tuple[str, int], Callable[[], None]], Heartbeater]) -> None:
-        self._new_heartbeater = new_heartbeater
+    def start(self, new_heartbeater: Callable[[tuple[str, int], Callable[[], None]], Heartbeater],
+              on_policy: Callable[[bool], None]) -> None:
+        """`on_policy` learns after each heartbeat whether any master has a policy, once one has responded."""
+        self._new_heartbeater, self._on_policy = new_heartbeater, on_policy
         self.heartbeaters += [new_heartbeater(address, self._follow) for address in self.addresses]
 
     def wake(self) -> None:
@@ -58,6 +60,8 @@ class Masters:
         if self._is_closed:
             return
         self._drop_aliases()
+        if policies := [one.has_policy for one in self.heartbeaters if one.has_policy is not None]:
+            self._on_policy(any(policies))
         responding = [one for one in self.heartbeaters if one.responds]
         leaders = [one for one in responding if one.leads]
         led = {one.masters.cluster_id for one in leaders}

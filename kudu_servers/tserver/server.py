@@ -34,7 +34,7 @@ from kudu_servers.tablet_manager.manager import CREATIONS_MAX, TabletManager
 from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_manager.scrub_setup import set_up_scrub
 from kudu_servers.tablet_replica.shared import TabletOptions
-from kudu_servers.tserver.authorization import TableAccess
+from kudu_servers.tserver.authorization import ENFORCES, TableAccess, withheld
 from kudu_servers.tserver.change_service import ChangeService
 from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
@@ -59,7 +59,7 @@ from kudu_storage.fs import Disk
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
 _SESSIONS_MAX: Final = 10_000
-_ACCESS_FLAGS: Final = ("tserver_enforce_access_control", "tserver_inject_invalid_authz_token_ratio")
+_ACCESS_FLAGS: Final = (ENFORCES, "tserver_inject_invalid_authz_token_ratio")
 _log = logging.getLogger(logger_name(__name__))
 
 
@@ -179,7 +179,7 @@ class TabletServer(Server):
         sequence = itertools.count(1)
         self._masters.start(lambda master, on_attempt: Heartbeater(
             master, base, self._reports, self._joined, clock_check, vitals, relocation, sequence,
-            self._masters.addresses, on_attempt))
+            self._masters.addresses, on_attempt), lambda has_policy: self.flags.imply(ENFORCES, has_policy))
         parts.push_async_callback(self._masters.close)
         # The interval that has begun may be very long, as after a decommission that has failed.
         self.flags.watch(self._masters.wake, ["heartbeat_interval_ms"])
@@ -252,17 +252,24 @@ class TabletServer(Server):
 
     def _serve_data(self, services: TabletServices, changes: ChangeService) -> None:
         """Add or replace the services for clients. Raises Unsupported if this server cannot verify tokens."""
-        base, keyring, access = self._base, self.keyring, None
-        if self.flags["tserver_enforce_access_control"]:
-            if not keyring.can_make_keys:
-                raise Unsupported("--tserver_enforce_access_control needs the package cryptography", advice=INSTALL)
+        base, keyring, flags, access, why_withheld = self._base, self.keyring, self.flags, None, None
+        if flags[ENFORCES] and keyring.can_make_keys:
             if keyring.tokens is None:
                 in_thread(keyring.make_keys)      # the next heartbeat asks for the signing keys
             access = TableAccess(keyring, base.access, self.manager.running,
-                                 self.flags["tserver_inject_invalid_authz_token_ratio"])
-        base.serve(services.data(access), Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
+                                 flags["tserver_inject_invalid_authz_token_ratio"])
+        elif flags.given.get(ENFORCES):
+            raise Unsupported(f"--{ENFORCES} needs the package cryptography", advice=INSTALL)
+        elif flags[ENFORCES]:
+            why_withheld = f"this server needs the package cryptography to enforce the masters' policy; try: {INSTALL}"
+        elif ENFORCES not in flags.given | flags.implied and keyring.terms.require_authentication \
+                and self._masters.listed:
+            why_withheld = "no master has told this server yet whether the cluster has a policy of privileges"
+        data, watches = (service if why_withheld is None else withheld(service, base.access, why_withheld)
+                         for service in (services.data(access), changes.service(access)))
+        base.serve(data, Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
                    ListTablets=Callers.SUPERUSERS if access else Callers.USERS)
-        base.serve(changes.service(access), Callers.USERS)
+        base.serve(watches, Callers.USERS)
 
     # -- between its parts ---------------------------------------------------------------------------------------------
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:

@@ -89,7 +89,9 @@ def rotate_key(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
     from kudu_storage.keys import rotation
 
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True, unlock=False)
-    new = take_provider(new_key, "new_") or given_provider() or DefaultProvider()
+    new = take_provider(new_key, "new_") or given_provider()
+    if new is None or isinstance(new, DefaultProvider):     # The directories may keep it without naming it.
+        new = DefaultProvider()
     file_count = rotation.rotate_key(roots, given_provider(), new, force=force)
     warn_if_default(new)
     click.echo(f"replaced the server key of {file_count} files")

@@ -54,10 +54,10 @@ def with_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the key options, and let the command read the directories that their key unlocks."""
     @functools.wraps(command)
     def run(*, encrypt_data_at_rest: bool, instance_file: str | None = None, **arguments: Any) -> Any:
-        from kudu_storage.fs.files.key_providers import DefaultProvider
+        from kudu_storage.fs.files.key_providers import DefaultProvider, UnnamedProvider
         from kudu_storage.fs.files.server_keys import offered, unlock
 
-        provider = take_provider(arguments) or (DefaultProvider() if encrypt_data_at_rest else None)
+        provider = take_provider(arguments) or (UnnamedProvider() if encrypt_data_at_rest else None)
         click.get_current_context().meta[_PROVIDER] = provider
         if instance_file is not None:
             unlock([instance_file], provider or DefaultProvider())
@@ -100,8 +100,9 @@ def new_server_key() -> WrappedKey | None:
     """Return a key for directories that the running command formats, or None if they are not to be encrypted."""
     if (provider := given_provider()) is None:
         return None
+    key = provider.generate()
     warn_if_default(provider)
-    return provider.generate()
+    return key
 
 
 def warn_if_default(provider: KeyProvider) -> None:

@@ -227,6 +227,11 @@ class Tls(metaclass=UnlistedInClass):
         return f"<Tls with the certificate {self._paths[0]}>"
 
 
+def server_options(tls: Tls | None, insecure: bool) -> ServerOptions:
+    """Return the options for these two arguments of a replica or a node. Raises WrongType."""
+    return replace(ServerOptions() if tls is None else tls.server_options, insecure=insecure)
+
+
 def check_tls(tls: object) -> None:
     if tls is not None and not isinstance(tls, Tls):
         raise WrongType(f"tls must be a kudu_storage.Tls, not {type(tls).__name__}")

@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.rpc.call_log import CallLog
+from kudu_storage.rpc.link import is_loopback
 from kudu_storage.rpc.negotiation.credentials import Credentials
 from kudu_storage.rpc.negotiation.server_terms import ServerTerms
 from kudu_storage.rpc.negotiation.subnets import Subnet
@@ -100,6 +101,9 @@ class ConnectionOptions:
 class ServerOptions:
     """Options of an RPC server. All limits but `connections_max` apply to each connection.
 
+    Unless `terms` require authentication, a server listens only on the loopback interface, and accepts unauthenticated
+    connections only from its own user and root. `insecure`, `trust_all` or `trusted_subnets` lifts both limits.
+
     Args:
         frame_bytes_max: The size limit of a request or response.
         calls_max: The most RPCs being handled. One more is rejected with ERROR_SERVER_TOO_BUSY.
@@ -108,10 +112,11 @@ class ServerOptions:
         negotiation_s: Close a connection that has not completed its negotiation within this time.
         idle_s: Close a connection that has had no RPCs for this long; 0 means never.
         connections_max: Further connections are closed immediately.
-        trust_all: Accept unencrypted and unauthenticated connections from public addresses too.
-        trusted_subnets: Accept such connections only from these subnets; None means from all non-public addresses.
+        trust_all: Accept unencrypted and unauthenticated connections from all addresses.
+        trusted_subnets: Accept such connections from these subnets.
         call_log: Records each completed RPC. With one, connections also list the RPCs in flight.
         terms: The policy for TLS and authentication; None means no TLS, and user names are accepted without proof.
+        insecure: Accept such connections from all non-public addresses, unless `trusted_subnets` names others.
     """
 
     frame_bytes_max: int = RPC_FRAME_BYTES_MAX
@@ -125,7 +130,22 @@ class ServerOptions:
     trusted_subnets: tuple[Subnet, ...] | None = None
     call_log: CallLog | None = None
     terms: ServerTerms | None = None
+    insecure: bool = False
 
     def __post_init__(self) -> None:
         if min(self.calls_max, self.pending_bytes_max, self.send_bytes_max, self.connections_max) < 1:
             raise InvalidArgument(f"an RPC server option is out of range: {self}")
+        if not isinstance(self.insecure, bool):
+            raise WrongType(f"insecure must be True or False, not {self.insecure!r:.80}")
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the server accepts unauthenticated connections, but only from its own user and root."""
+        return not (self.insecure or self.trust_all or self.trusted_subnets is not None
+                    or (self.terms is not None and self.terms.require_authentication))
+
+    def check_host(self, host: str) -> None:
+        """Raise InvalidArgument unless a server with these options may listen on this host."""
+        if self.is_private and host != "localhost" and not is_loopback(host):
+            raise InvalidArgument(f"without TLS, anyone who can reach {host} could read and change all data",
+                                  advice="tls=Tls(...), or insecure=True if the network is trusted")

@@ -10,6 +10,8 @@ V3  An RPC has no task unless its handler is a coroutine. A future that a handle
     connection, and is not cancelled when that ends.
 V4  Stopping rejects new RPCs (FATAL_SERVER_SHUTTING_DOWN), gives those in flight the grace period, and then closes.
 V5  As in Kudu, an RPC whose deadline has passed before it could be handled gets SERVER_TOO_BUSY.
+V6  A private server (ServerOptions) listens only on the loopback, and checks the user of each peer, whatever its
+    address: a local program can connect from any address of the machine.
 The code that runs for each request is in core/inbound_call.pyx.
 May not touch: files. Runs on the event loop.
 """
@@ -29,7 +31,14 @@ from typing import Any, Final
 from kudu_storage.background.blocking import in_daemon_thread, in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.listing import unlisted
-from kudu_storage.errors import ConnectionLost, InternalError, KuduStorageError, NegotiationFailed, RpcError
+from kudu_storage.errors import (
+    AuthenticationRefused,
+    ConnectionLost,
+    InternalError,
+    KuduStorageError,
+    NegotiationFailed,
+    RpcError,
+)
 from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.core.codes import RpcCode, extensions_for
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
@@ -38,6 +47,7 @@ from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.core.values import ServerState as State
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text
+from kudu_storage.rpc.local_users import LocalUsers
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, Identity, ServerNegotiation, Work, is_trusted
 from kudu_storage.rpc.negotiation import State as NegotiationState
 from kudu_storage.rpc.options import ServerOptions
@@ -103,12 +113,16 @@ class ServerConnection(Serving):
             assert self._paused or self._pending_bytes <= options.pending_bytes_max
             assert self._paused or self._link.queued_bytes <= options.send_bytes_max
 
-    def attach(self, link: Link) -> None:
-        """Take a connected byte stream and wait for the peer to start the negotiation."""
+    def attach(self, link: Link, distrust: AuthenticationRefused | None = None) -> None:
+        """Take a connected byte stream and wait for the peer to start the negotiation. With `distrust`, the peer gets
+        that error unless it authenticates."""
         self._link = link
         self.peer_text = link.peer_text
-        trusted = self.options.trust_all or is_trusted(link.peer_host, self.options.trusted_subnets)
-        self._negotiation = ServerNegotiation(self.options.terms, trusted=trusted, is_local=link.is_local)
+        if not self.options.trust_all and not is_trusted(link.peer_host, self.options.trusted_subnets):
+            distrust = distrust or AuthenticationRefused(
+                f"unencrypted or unauthenticated connections from {link.peer_host} are not served",
+                advice="authenticate, or add that address to the server's --trusted_subnets")
+        self._negotiation = ServerNegotiation(self.options.terms, distrust=distrust, is_local=link.is_local)
         self._timer = self._loop.call_later(self.options.negotiation_s, self._negotiation_expired)
         if self.options.terms is not None and self.options.terms.faults.delay_s:
             self._loop.call_later(self.options.terms.faults.delay_s, self._start_reading)
@@ -428,7 +442,7 @@ class Server:
         self._loop = asyncio.get_running_loop()
         self.large_frames = LargeFrames(self._loop)
         self._listening: list[socket.socket] = []
-        self._stopping = False
+        self._local_users: LocalUsers | None = None
         self._quiet_until = 0.0
         self._all_gone: asyncio.Future[None] | None = None
 
@@ -444,7 +458,14 @@ class Server:
             connection.limit_frames(frame_bytes_max)
 
     async def start(self, host: str = "127.0.0.1", port: int = 0) -> tuple[str, int]:
-        """Listen on every address of `host`, and return the first. With port 0, the kernel chooses a port."""
+        """Listen on every address of `host`, and return the first. With port 0, the kernel chooses a port.
+
+        Raises:
+            InvalidArgument: The options do not allow this host.
+            Unsupported: The options need the users of clients, and this process may not ask the kernel for them.
+            ConnectionLost: The address cannot be bound.
+        """
+        self.options.check_host(host)
         for family, kind, protocol, _, address in await in_thread(
                 socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE):
             try:
@@ -456,6 +477,7 @@ class Server:
 
     def _listen(self, sock: socket.socket, address: object) -> None:
         try:
+            self._open_local_users()
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if sock.family == socket.AF_INET6:
                 sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
@@ -467,6 +489,12 @@ class Server:
             raise
         self._listening.append(sock)
         self._loop.add_reader(sock, self._accept, sock)
+
+    def _open_local_users(self) -> LocalUsers | None:
+        """It stays open, so that a lack of descriptors makes no client a stranger."""
+        if self._local_users is None and self.options.is_private:
+            self._local_users = LocalUsers()
+        return self._local_users
 
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(_ACCEPTS_AT_ONCE):
@@ -492,6 +520,7 @@ class Server:
 
     def adopt(self, sock: socket.socket) -> ServerConnection | None:
         """Take ownership of a connected socket and serve it. Returns None if it was already reset."""
+        users = None if sock.family == socket.AF_UNIX else self._open_local_users()
         connection = ServerConnection(self.registry, self.options, self._loop, self)
         try:
             link = SocketLink(self._loop, sock, connection)
@@ -500,7 +529,7 @@ class Server:
             return None
         self.connections.add(connection)
         self.accepted_count += 1
-        connection.attach(link)
+        connection.attach(link, None if users is None else users.refusal_of(sock))
         return connection
 
     def note_refusal(self, connection: ServerConnection) -> None:
@@ -537,6 +566,9 @@ class Server:
                 sock.shutdown(socket.SHUT_RDWR)     # This frees the port although a forked child has the socket too.
             sock.close()
         self._listening.clear()
+        if self._local_users is not None:
+            self._local_users.close()
+            self._local_users = None
 
     async def _wait_until_gone(self, timeout_s: float | None) -> None:
         if not self.connections:

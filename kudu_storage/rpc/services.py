@@ -111,6 +111,13 @@ class Service:
         self.feature_flags = frozenset(feature_flags)
 
 
+def wrapped(service: Service, wrap: Callable[[str, Callable[[Any], Any]], Callable[[Any], Any]]) -> Service:
+    """Return a service in which `wrap(method, handler)` takes the place of each handler, of either kind."""
+    methods, together = ({method: wrap(method, handler) for method, handler in handlers.items()}
+                         for handlers in (service.methods, service.together))
+    return Service(service.name, methods, service.feature_flags, together=together)
+
+
 def only_for(users: Iterable[str], handler: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Wrap a handler of either kind so that it rejects all callers but these users."""
     return partial(serve_only, frozenset(users), handler)

@@ -84,7 +84,8 @@ def test_each_engine_serves_what_the_other_encrypted_and_we_rotated(
 
 
 def test_a_tablet_moves_between_encrypted_servers_of_both_engines(kudu: KuduBinaries, tmp_path: Path) -> None:
-    flags = ["--encrypt_data_at_rest", "--log_compression_codec=no_compression", *FLUSHING]
+    flags = ["--encrypt_data_at_rest", "--encryption_key_provider=default", "--log_compression_codec=no_compression",
+             *FLUSHING]
     with MiniCluster(kudu, tmp_path, tservers=1, ours=1, tserver_flags=flags) as cluster:
         cluster.create_table("t", COLUMNS, ["key"])
         (tablet_id,) = cluster.tablet_ids("t")
@@ -104,7 +105,7 @@ def test_kudu_refuses_an_unfinished_rotation_and_replays_a_log_that_ran_out_of_s
                                                                                      tmp_path: Path) -> None:
     server = Server(kudu, "kudu-tserver", tmp_path,
                     ["--encrypt_data_at_rest", f"--tserver_master_addrs={reserve_address()}"])
-    succeeds("fs", "format", f"--fs_wal_dir={server.root}", "--encrypt_data_at_rest")
+    succeeds("fs", "format", f"--fs_wal_dir={server.root}", "--encryption_key_provider=default")
     with filled_tablet(server.root, disk=(disk := RecordingDisk())) as tablet:
         tablet.log.flush()
         disk.fail("write", 1, errno.ENOSPC, partial=20)

@@ -241,7 +241,8 @@ def test_kudus_tablet_server_and_tool_follow_the_policy(policy, monkeypatch):
     real = engines.find_engine("real")
     mixed = engines.Engine({**real.commands, "master": ["master"]}, real.environment)
     monkeypatch.setattr("kudu_servers.local.cluster.find_engine", lambda _: mixed)
-    with cluster_with_policy(policy, web=True) as cluster, connect(cluster, "owner") as owner:
+    with cluster_with_policy(policy, web=True, tserver_flags={ENFORCES: True}) as cluster, \
+            connect(cluster, "owner") as owner:
         fill_table(owner)
         with as_user("analyst"):
             scan = ("table", "scan", cluster.master_addresses, "db.t")
@@ -264,4 +265,5 @@ async def test_a_master_does_not_start_unprotected(tmp_path, flag, text, more, c
         path.touch(0o600)
         path.write_text(text)
     with pytest.raises(InvalidArgument, match=cause):
-        await Master(fs_wal_dir=tmp_path / "master", rpc_bind_addresses="127.0.0.1:0", **{flag: path}, **more).start()
+        await Master(fs_wal_dir=tmp_path / "master", rpc_bind_addresses="127.0.0.1:0", rpc_authentication="optional",
+                     **{flag: path}, **more).start()

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 HOST: Final = "127.0.0.1"
+PRIVATE: Final = "--trusted_subnets=self"       # Such a server admits only its own user and root.
 PACKET_BYTES_MAX: Final = 128 * 1024     # of a request or a response, as JSON
 KEEP_TABLES: Final = "keep-tables"      # A temporary directory with this file stays if it has a table.
 

@@ -11,7 +11,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from kudu_servers.local.supervisor import PACKET_BYTES_MAX, child, remove_temporary
+from kudu_servers.local.supervisor import PACKET_BYTES_MAX, PRIVATE, child, remove_temporary
 from kudu_servers.local.supervisor.relay import Relay
 
 # How often the supervisor checks that its owner is alive. An exit is noticed at once unless a fork of the owner holds
@@ -32,7 +32,8 @@ class Servers:
         """Returns the pid. Where the two ports differ, the first is relayed to the second."""
         self.kill(name)
         if port != bound_port:
-            self._relay.open(name, port, bound_port)
+            subnets = [flag for flag in command if flag.replace("-", "_").startswith("__trusted_subnets")]
+            self._relay.open(name, port, bound_port, is_private=subnets[-1:] == [PRIVATE])
         supervisor = os.getpid()
         signal.pthread_sigmask(signal.SIG_BLOCK, child.SIGNALS)     # a signal to the fork must not wake the supervisor
         try:

@@ -4,6 +4,7 @@
      partition, as TCP delivers it over a repaired network.
  P2  /proc tells which server a connection comes from, so real servers and TLS work too. Any other caller is a client.
  P3  The port of a server that has ended refuses connections, as the server's own would.
+ P4  A server takes each relayed connection for one of its own user. So the relay refuses other users in its place.
 """
 from __future__ import annotations
 
@@ -18,6 +19,7 @@ from selectors import EVENT_READ, EVENT_WRITE, BaseSelector
 from typing import Final
 
 from kudu_servers.local.supervisor import HOST
+from kudu_storage.errors import Unsupported
 
 _CHUNK_BYTES: Final = 120 * 1024        # below the size from which malloc maps memory for each call
 _HOST_IN_PROC: Final = f"{int.from_bytes(socket.inet_aton(HOST), sys.byteorder):08X}"
@@ -82,10 +84,11 @@ class Relay:
         self._links: set[_Link] = set()
         self._sides: Mapping[str, int] = {}
 
-    def open(self, server: str, port: int, bound_port: int) -> None:
+    def open(self, server: str, port: int, bound_port: int, *, is_private: bool) -> None:
         listener = self._listeners[server] = socket.create_server((HOST, port), backlog=socket.SOMAXCONN)
         listener.setblocking(False)
-        self._selector.register(listener, EVENT_READ, lambda _: self._accept(listener, server, port, bound_port))
+        self._selector.register(listener, EVENT_READ,
+                                lambda _: self._accept(listener, server, port, bound_port, is_private))
 
     def close(self, server: str) -> None:
         if listener := self._listeners.pop(server, None):
@@ -97,11 +100,13 @@ class Relay:
         self._sides = sides
         self._apply_partition(self._links)
 
-    def _accept(self, listener: socket.socket, server: str, port: int, bound_port: int) -> None:
+    def _accept(self, listener: socket.socket, server: str, port: int, bound_port: int, is_private: bool) -> None:
         try:
             near, (_, caller_port) = listener.accept()
+            if is_private and _refuses(near):
+                return
             ends = near, socket.socket()
-        except OSError:     # the caller has gone, or the listener was closed earlier in this round
+        except (OSError, Unsupported):      # the caller has gone, or the listener was closed earlier in this round
             return
         for end in ends:
             end.setblocking(False)
@@ -115,6 +120,20 @@ class Relay:
         for link in links:
             link.caller = link.caller or callers.get(link.ports, "")
             link.hold(link.server in sides and link.caller in sides and sides[link.server] != sides[link.caller])
+
+
+def _refuses(caller: socket.socket) -> bool:
+    """Send another user the server's error, and close the connection (P4)."""
+    from kudu_storage.rpc.core.codes import RpcCode
+    from kudu_storage.rpc.core.framing import NEGOTIATE_CALL_ID, encode_error
+    from kudu_storage.rpc.local_users import LocalUsers
+
+    with contextlib.closing(LocalUsers()) as users:
+        refusal = users.refusal_of(caller)
+    if refusal is not None:
+        with caller:
+            caller.sendmsg(encode_error(NEGOTIATE_CALL_ID, RpcCode.FATAL_UNAUTHORIZED, f"Not authorized: {refusal}"))
+    return refusal is not None
 
 
 def _connections(pids: Mapping[str, int]) -> dict[tuple[int, int], str]:

@@ -124,8 +124,8 @@ FLAGS: Final = (
     Flag("master_inject_latency_on_tablet_lookups_ms", 0,
          "For tests: milliseconds of delay for each lookup of tablet locations.", accepts=INT32, forceable=True),
     Flag("authz_policy_file", "",
-         "TOML file that grants privileges on tables and columns. It is reloaded when it changes. Tablet servers need "
-         "--tserver_enforce_access_control. Without it, every user has all privileges.", protects=True),
+         "TOML file that grants privileges on tables and columns. It is reloaded when it changes. Without it, every "
+         "user has all privileges.", protects=True),
     Flag("authn_token_validity_seconds", 7 * _DAY_S, "Lifetime of an authentication token, in seconds.",
          accepts=NOT_NEGATIVE_64),
     Flag("authz_token_validity_seconds", 300,

@@ -14,9 +14,9 @@ CLUSTER_KEY_BYTES: Final = 32
 DEFAULT_VERSION: Final = "encryptionkey@0"
 CLUSTER_KEY_VERSION: Final = "kudu-storage:aes-key-wrap"
 ROTATING_VERSION: Final = "kudu-storage:rotating"
-DEFAULT_PROVIDER_WARNING: Final = (
-    "the default key provider protects nothing, because anyone who has the directories can derive their key; try: "
-    "--encryption_key_file, --encryption_key_cmd or --encryption_key_provider=ranger-kms")
+_KEY_SOURCES: Final = "--encryption_key_file, --encryption_key_cmd or --encryption_key_provider=ranger-kms"
+DEFAULT_PROVIDER_WARNING: Final = ("the default key provider protects nothing, because anyone who has the directories "
+                                   f"can derive their key; try: {_KEY_SOURCES}")
 
 
 class WrappedKey(NamedTuple):
@@ -45,6 +45,15 @@ class DefaultProvider:
 
     def unwrap(self, wrapped: WrappedKey) -> bytes | None:
         return bytes(byte ^ 42 for byte in wrapped.material) if wrapped.version == DEFAULT_VERSION else None
+
+
+class UnnamedProvider(DefaultProvider):
+    """Stands for --encrypt_data_at_rest without a key source. It opens what the default provider has formatted."""
+
+    def generate(self) -> WrappedKey:
+        raise InvalidArgument("--encrypt_data_at_rest without a key source would protect nothing, because anyone who "
+                              "has the directories could derive their key",
+                              advice=f"{_KEY_SOURCES}; or, for tests, --encryption_key_provider=default")
 
 
 @struct(frozen=True)

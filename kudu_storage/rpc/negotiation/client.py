@@ -238,7 +238,8 @@ class ClientNegotiation:
             # We offer SASL, so the lack of TLS is all that a server can object to so early.
             return TlsRequired(detail, code=code,
                                advice="start the server with --rpc_encryption=optional (or disabled)")
-        if self.terms.is_mutual or state is State.START:        # The server's message names what it accepts.
+        if self.terms.is_mutual or state is State.START or "; try: " in str(status.message):
+            # The server's message names what it accepts.
             return AuthenticationRefused(detail, code=code)
         return AuthenticationRefused(detail, code=code,
                                      advice="start the server with --rpc_authentication=optional (or disabled) and "

@@ -61,13 +61,14 @@ class ServerNegotiation:
     After each frame, handle `due` and call `go_on`, as with ClientNegotiation.
 
     Args:
-        trusted: The client's address is in a trusted subnet.
+        distrust: The error for this client unless it uses TLS and authenticates, or None if it is trusted.
         is_local: The client is on this machine.
     """
 
-    def __init__(self, terms: ServerTerms | None = None, *, trusted: bool = True, is_local: bool = False) -> None:
+    def __init__(self, terms: ServerTerms | None = None, *, distrust: AuthenticationRefused | None = None,
+                 is_local: bool = False) -> None:
         self._terms = terms or ServerTerms()
-        self.trusted = trusted
+        self._distrust = distrust
         self._may_go_plain = is_local and not self._terms.encrypt_loopback
         self.state = State.START
         self.identity = UNKNOWN     # until it is DONE
@@ -208,8 +209,8 @@ class ServerNegotiation:
 
     # -- authentication ------------------------------------------------------------------------------------------------
     def _authenticate(self, message: pb.NegotiatePB) -> _Next:
-        if self._tls is None and not self.trusted:
-            raise AuthenticationRefused("unencrypted connections from public addresses are not served")
+        if self._tls is None and self._distrust is not None:
+            raise self._distrust
         if self._tls is None and message.step == TLS_HANDSHAKE:
             raise TlsRequired("the client started a TLS handshake, but TLS was not negotiated")
         if self._ticket is not None:
@@ -249,8 +250,8 @@ class ServerNegotiation:
                            lambda challenge: (State.AUTHENTICATE, challenge))
 
     def _by_name(self, token: bytes) -> _Next:
-        if not self.trusted:
-            raise AuthenticationRefused("unauthenticated connections from public addresses are not served")
+        if self._distrust is not None:
+            raise self._distrust
         parts = token.split(b"\0")
         if len(parts) != 3 or not parts[1]:
             raise AuthenticationRefused("the SASL PLAIN token is not of the form identity, NUL, user, NUL, password")

@@ -4,7 +4,7 @@
     a certificate                  one from the same CA                           both support TLS
     a token, then a JWT            a signed certificate, and keys to verify it    both support TLS
     Kerberos                       a keytab
-    nothing (PLAIN)                no requirement of authentication               the address is trusted
+    nothing (PLAIN)                no requirement of authentication               the client is trusted
 """
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ _IFREQ_ADDRESS: Final = slice(20, 24)
 
 
 def trusted_subnets(flag: str | None = None) -> tuple[Subnet, ...]:
-    """Parse the flag. None stands for Kudu's default: the private subnets and those of this machine's interfaces."""
+    """Parse the flag. None stands for the default: the private subnets and those of this machine's interfaces."""
     if flag is None:
         return (*trusted_subnets(_PRIVATE), *_own_subnets())
     try:
@@ -41,7 +41,10 @@ def is_trusted(host: str, subnets: Sequence[Subnet] | None = None) -> bool:
 
 
 def _own_subnets() -> Iterator[Subnet]:
-    """Yield the subnet of each interface's first IPv4 address. This asks only the kernel, and sends nothing."""
+    """Yield the subnet of each interface's first IPv4 address. This asks only the kernel, and sends nothing.
+
+    Unlike in Kudu, a public address stands only for itself: at a hosting provider, its neighbors are other customers.
+    """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as handle:
         for _, name in socket.if_nameindex():
             request = name.encode().ljust(_IFREQ_BYTES, b"\0")
@@ -50,4 +53,4 @@ def _own_subnets() -> Iterator[Subnet]:
                                  for what in (_SIOCGIFADDR, _SIOCGIFNETMASK))
             except OSError:     # it has no such address
                 continue
-            yield IPv4Network(f"{address}/{mask}", strict=False)
+            yield IPv4Network(address if ip_address(address).is_global else f"{address}/{mask}", strict=False)

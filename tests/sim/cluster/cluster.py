@@ -56,7 +56,8 @@ class Server:
         """The flags by which the server and the offline commands find its files."""
         roots = [str(disk.path / "kudu") for disk in self.data_disks or [self.wal_disk]]
         return [f"--fs_wal_dir={self.wal_disk.path / 'kudu'}", f"--fs_data_dirs={','.join(roots)}",
-                *(["--encrypt_data_at_rest"] if self._cluster.flags_for(self.kind).get("encrypt_data_at_rest") else [])]
+                *(["--encrypt_data_at_rest", "--encryption_key_provider=default"]
+                  if self._cluster.flags_for(self.kind).get("encrypt_data_at_rest") else [])]
 
     def start(self) -> None:
         """Returns once the process exists, long before it listens."""

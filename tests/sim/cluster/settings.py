@@ -60,7 +60,7 @@ def _seconds(rng: random.Random, heartbeat_ms: int, *heartbeat_counts: int) -> i
 
 def _storage_flags(rng: random.Random, heartbeat_ms: int) -> dict[str, object]:
     return {
-        **({"encrypt_data_at_rest": True} if rng.random() < 0.2 else {}),
+        **({"encrypt_data_at_rest": True, "encryption_key_provider": "default"} if rng.random() < 0.2 else {}),
         "block_manager": rng.choice(("log", "log", "file")),
         "block_cache_capacity_mb": rng.choice((1, 512)),
         "fs_wal_dir_reserved_bytes": rng.choice((-1, 0, 4 * MIB)),
@@ -81,7 +81,8 @@ def _storage_flags(rng: random.Random, heartbeat_ms: int) -> dict[str, object]:
 def _network_flags(rng: random.Random, heartbeat_ms: int, is_encrypted: bool) -> dict[str, object]:
     unencrypted = {"rpc_encryption": "disabled", "rpc_authentication": "disabled"}
     return {
-        **({"rpc_encryption": rng.choice(("optional", "required"))} if is_encrypted else unencrypted),
+        **({"rpc_encryption": rng.choice(("optional", "required")), "rpc_authentication": "optional"}
+           if is_encrypted else unencrypted),
         "rpc_default_keepalive_time_ms": rng.choice((10 * heartbeat_ms, 65_000, 65_000)),
         "raft_heartbeat_interval_ms": heartbeat_ms,
         "leader_failure_max_missed_heartbeat_periods": rng.choice((2, 3, 3)),

@@ -78,7 +78,8 @@ def send(address, user, service, method, message):
     return asyncio.run(run())
 
 
-def cluster_with_policy(path, tservers=1, *, flags=None, master_flags=None, **options):
-    return LocalCluster(tservers, flags={"superuser_acl": f"admin,{this_user()}", **(flags or {})},
+def cluster_with_policy(path, tservers=1, *, flags=None, master_flags=None, tserver_flags=None, **options):
+    return LocalCluster(tservers, flags={"superuser_acl": f"admin,{this_user()}", "rpc_authentication": "optional",
+                                         **(flags or {})},
                         master_flags={"authz_policy_file": path, **(master_flags or {})},
-                        tserver_flags={"tserver_enforce_access_control": True, "heartbeat_interval_ms": 200}, **options)
+                        tserver_flags={"heartbeat_interval_ms": 200, **(tserver_flags or {})}, **options)

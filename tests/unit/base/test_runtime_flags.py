@@ -63,7 +63,7 @@ async def test_by_force_a_flag_that_is_read_at_the_start_is_shown_but_not_used(t
 
 @in_loop
 async def test_force_does_not_turn_on_what_the_server_lacks_or_reveal_a_secret(tmp_path: Path) -> None:
-    async with tablet_server(tmp_path, user_acl="alice") as server:
+    async with tablet_server(tmp_path, user_acl="alice", rpc_authentication="optional") as server:
         assert await server.try_set("enable_multi_tenancy", True, force=True) == "BAD_VALUE"
         response = await server.call("SetFlag", flag="user_acl", value="bob", force=True)
         assert "alice" not in str(response) and "bob" not in str(response)

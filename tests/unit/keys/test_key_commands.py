@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.commands import run_ours, succeeds
+from support.commands import refusal, run_ours, succeeds
 from support.files.encryption import (
     KEY,
     MARKER,
@@ -28,6 +28,7 @@ from kudu_storage.keys.kms import KmsProvider
 from kudu_storage.rpc.negotiation import Keytab
 
 pytestmark = pytest.mark.slow
+DEFAULT = "--encryption_key_provider=default"
 WAL = f"root/wals/{TABLET_ID}"
 RIGHT, WRONG = "--encryption_key_file=right", "--encryption_key_file=wrong"
 
@@ -139,15 +140,23 @@ def test_a_kms_gets_the_ticket_of_the_user_or_of_the_keytab(tmp_path: Path) -> N
         assert callers == [SERVICE, "alice"]
 
 
+def test_a_command_formats_with_the_default_provider_only_if_it_is_named() -> None:
+    assert DEFAULT in refusal("fs", "format", "server", "--encrypt_data_at_rest")
+    assert run_ours("fs", "format", "server", "--encrypt_data_at_rest", DEFAULT).returncode == 0
+    for command in "check", "rotate_key":
+        assert run_ours("fs", command, "server", "--encrypt_data_at_rest").returncode == 0
+
+
 def test_a_server_starts_only_with_the_flags_that_fit_its_directories(tmp_path: Path) -> None:
     on, right = "--encrypt_data_at_rest", f"--encryption_key_file={tmp_path}/right"
-    for name, flags in (("plain", []), ("keyed", [on, right]), ("default", [on]),
+    for name, flags in (("plain", []), ("keyed", [on, right]), ("default", [on, DEFAULT]), ("default", [on]),
                         ("keyed", [on, f"--encryption_key_cmd=cat {tmp_path}/right"])):
         with LocalCluster(1, folder=name, flags=flags) as cluster:
             assert ("protects nothing" in cluster.masters[0].log()) == (name == "default")
     for name, flags, message in (
             ("plain", [on, right], "created without it"), ("default", [], "are encrypted"),
             ("keyed", [on], "no key was given"), ("keyed", [on, right[:-5] + "wrong"], "another key"),
-            ("new", [right], "requires --encrypt_data_at_rest"), ("new", [on, "--encryption_key_file="], "empty")):
+            ("new", [right], "requires --encrypt_data_at_rest"), ("new", [on, "--encryption_key_file="], "empty"),
+            ("new", [on], f"would protect nothing.*{DEFAULT}")):
         with pytest.raises(ServerFailed, match=message):
             LocalCluster(1, folder=name, flags=flags).start()

@@ -358,15 +358,6 @@ async def test_replicas_begin_with_one_schema_though_the_table_is_altered_betwee
         assert orders[-1].schema == orders[0].schema == (await caller.done("GetTableSchema", table=table)).schema
 
 
-@pytest.mark.parametrize("flags", [{}, {"user_acl": "alice"}, {"superuser_acl": "admin"}])
-@in_loop
-async def test_user_lists_without_authentication_cause_a_warning(flags: dict[str, str], tmp_path: Path,
-                                                                 caplog: pytest.LogCaptureFixture) -> None:
-    async with Stage(tmp_path) as stage:
-        await stage.master(**flags)
-    assert ("can claim any user name" in caplog.text) == bool(flags)
-
-
 @pytest.mark.parametrize(("flags", "mode"), [({}, 0o700), ({"umask": "027"}, 0o750)])
 @in_loop
 async def test_other_users_cannot_read_keys_or_rows(flags: dict[str, str], mode: int, tmp_path: Path) -> None:

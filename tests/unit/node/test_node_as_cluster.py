@@ -48,7 +48,7 @@ def test_any_user_may_ask_for_a_description_but_only_servers_announce_addresses(
 
 def test_a_description_does_not_name_the_tables_that_a_policy_hides(nodes, tmp_path):
     (policy := tmp_path / "policy.toml").write_text(POLICY)
-    nodes.found("a", flags={"authz_policy_file": policy, "tserver_enforce_access_control": True})
+    nodes.found("a", flags={"authz_policy_file": policy, "rpc_authentication": "optional"})
     nodes.healthy_status("a")
     with pytest.raises(RemoteError, match=r"(?i)not.authorized"):
         send(nodes["a"].masters, "stranger", "kudu_storage.NodeService", "Describe", b"")

@@ -72,7 +72,8 @@ async def flush(server):
     ("all", "the rows of a rowset are not in key order at key {key}")])
 @in_loop
 async def test_names_stay_text_and_rows_and_sensitive_flags_follow_redact(tmp_path, redact, error):
-    async with served(tmp_path, redact=redact, user_acl=f"u{SECRET}") as (server, caller):
+    async with served(tmp_path, redact=redact, user_acl=f"u{SECRET}",
+                      rpc_authentication="optional") as (server, caller):
         for number in (1, 2, 3):
             assert await caller.create(number, **MARKED) is None
             await caller.write(number, range(SECRET, SECRET + 3))

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.replicas.replica_group import Group
+from support.replicas.replica_group import TIMING, Group
 from support.waiting import until
 
 from consensus import RaftReplica
@@ -16,7 +16,7 @@ from consensus.transport.extras import put_origin
 from consensus.transport.names import Names
 from kudu_storage import Log
 from kudu_storage._native.base.disk import Disk
-from kudu_storage.errors import InvalidArgument, ReplicaClosed, RequestDenied
+from kudu_storage.errors import InvalidArgument, ReplicaClosed, RequestDenied, Timeout
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 
 pytestmark = pytest.mark.simulated
@@ -67,8 +67,10 @@ def test_a_wiped_member_does_not_vote_and_is_readmitted(tmp_path: Path, lost: st
             shutil.rmtree(tmp_path / emptied / lost)
             await group.start(late)
             new = await group.start(emptied)
-            await until(lambda: knows_that_others_have_files(new))
-            assert not admitted(new) and group.replicas[late].leader is None
+            with pytest.raises(Timeout):
+                await group.replicas[late].wait_for_leader(10 * TIMING.election_timeout_us / 1e6)
+            assert not admitted(new)
+            assert new.status().lacks_acknowledged if lost else knows_that_others_have_files(new)
             await group.start(leader.name)
             assert await (await group.leader()).propose(b"new") == 3
             await until(lambda: admitted(new))

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shlex
 import shutil
 
 import pytest
@@ -16,7 +17,7 @@ from consensus.replica.capture import Capture
 from consensus.replica.fencing import term_after_loss
 from consensus.transport.krpc import KrpcTransport
 from kudu_servers.commands import raft_survivor
-from kudu_storage.errors import DiskError, InvalidArgument, Timeout
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, Timeout
 
 pytestmark = pytest.mark.simulated
 KEY = bytes(range(32))
@@ -330,6 +331,21 @@ async def test_a_log_that_a_repair_has_shortened_is_recovered_only_by_force_and_
         await recover(tmp_path / "a", "--force")
         await group.start("a")
         assert await (await group.leader()).propose(b"x") == await group.replicas["a"].query() == 1
+
+
+@in_loop
+async def test_the_only_voter_goes_on_without_its_log_only_by_the_command_that_it_names(tmp_path):
+    async with Operated(tmp_path, "a") as group:
+        await (await group.leader()).propose(b"kept")
+        await group.replicas["a"].snapshot()
+        await group.replicas["a"].propose(b"lost")
+        await group.stop("a")
+        shutil.rmtree(tmp_path / "a/wals")
+        with pytest.raises(CorruptionError, match="gives up the operations after") as refused:
+            await group.start("a")
+        await asyncio.to_thread(succeeds, *shlex.split(refused.value.advice.split("`")[1])[1:])
+        await group.start("a")
+        assert await (await group.leader()).propose(b"new") == 2
 
 
 @in_loop

@@ -281,8 +281,8 @@ async def test_a_partly_loaded_state_is_not_used_once_its_snapshot_is_lost(tmp_p
             for name in lost.split():
                 shutil.rmtree(tmp_path / "a" / name)
         with pytest.raises(CorruptionError, match="only a part"):
-            await group.start("a")
-        replica = await group.start("a", repair=True)
+            await group.start("a", repair=False)
+        replica = await group.start("a")
         await replica.ready()
         assert replica.machine.payloads() == [b"x"]
 
@@ -312,7 +312,7 @@ async def test_a_partly_loaded_backup_founds_no_group_once_its_snapshot_is_lost(
         await client.apropose(b"x")
         await client.abackup(tmp_path / "backup")
     restore(tmp_path / "backup", tmp_path / "a", me="a")
-    group = OnDisk(tmp_path, "a", repair=True)
+    group = OnDisk(tmp_path, "a")
     with pytest.raises(OSError, match="No space"):
         await group.make("a", machine=Begun).start()
     shutil.rmtree(tmp_path / "a" / "snapshots")
@@ -418,7 +418,7 @@ async def test_a_corrupt_snapshot_is_never_loaded_and_a_leader_replaces_it(tmp_p
         corrupt(name)
         group.state_of(name).unlink()
         with pytest.raises(CorruptionError, match="head: this file of the snapshot is"):
-            await group.start(name)
+            await group.start(name, repair=False)
 
 
 def lazily(self, *_):

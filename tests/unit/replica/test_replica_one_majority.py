@@ -148,7 +148,7 @@ async def test_a_directory_of_an_earlier_group_removes_no_member_of_a_new_one(tm
 @pytest.mark.parametrize("text", ["", "[]", json.dumps({"config_index": "x", "own_index": 1, "peers": []})])
 @in_loop
 async def test_a_corrupt_record_of_a_removal_is_named(tmp_path, text):
-    replica = Group(tmp_path, "a").make("a")
+    replica = Group(tmp_path, "a").make("a", repair=False)
     (tmp_path / "a/removal").mkdir(parents=True)
     (tmp_path / "a/removal" / replica.tablet_id).write_text(text)
     with pytest.raises(CorruptionError, match="record of this replica's removal"):

@@ -43,7 +43,7 @@ async def after_a_power_loss(tmp_path, lagging="", **options):
 @pytest.mark.parametrize("fault", ["hole", "header", "tablet id"])
 @in_loop
 async def test_a_corrupt_member_elects_no_lagging_one(tmp_path, fault, key):
-    group, segments = await after_a_power_loss(tmp_path, "c", repair=True, key=key)
+    group, segments = await after_a_power_loss(tmp_path, "c", key=key)
     if fault == "tablet id":
         at = 84 if key else 20
         overwrite(segments["b"], at, bytes([segments["b"].read_bytes()[at] ^ 1]))

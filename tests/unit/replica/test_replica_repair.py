@@ -1,4 +1,4 @@
-"""A member with corrupt files helps no election that loses operations (R17), and `repair=True` refills it."""
+"""A member with corrupt files helps no election that loses operations (R17), and its peers refill it."""
 from __future__ import annotations
 
 import asyncio
@@ -83,7 +83,7 @@ async def is_refilled(group):
 async def test_a_repaired_member_elects_no_lagging_one_and_is_refilled(tmp_path, fault, is_on_disk):
     on_disk = {name: OnSqlite(tmp_path / f"{name}.db") for name in "abc"}
     machine = on_disk.get if is_on_disk else lambda name: Register()
-    group = await stopped_with_c_behind(tmp_path, machine, repair=True, key=bytes(32) if is_on_disk else None)
+    group = await stopped_with_c_behind(tmp_path, machine, key=bytes(32) if is_on_disk else None)
     FAULTS[fault](tmp_path / "b")
     if fault == "a corrupt snapshot":       # A complete log could replace it.
         FAULTS["no first segment"](tmp_path / "b")
@@ -107,7 +107,7 @@ async def test_a_repaired_member_elects_no_lagging_one_and_is_refilled(tmp_path,
 @pytest.mark.parametrize("file", ["snapshots/*", "instance"])
 @in_loop
 async def test_a_complete_log_outlives_the_files_beside_it(tmp_path, file):
-    group = await stopped_with_c_behind(tmp_path, repair=True)
+    group = await stopped_with_c_behind(tmp_path)
     flip(min((tmp_path / "b").glob(file)))
     await asyncio.gather(*map(group.start, "bc"))
     await is_refilled(group)
@@ -118,7 +118,7 @@ async def test_a_complete_log_outlives_the_files_beside_it(tmp_path, file):
 @pytest.mark.parametrize("fault", ["no log", "corrupt metadata"])
 @in_loop
 async def test_a_state_on_disk_is_repaired_before_its_first_snapshot(tmp_path, fault):
-    async with Operated(tmp_path, kind=OnSqlite, repair=True) as group:
+    async with Operated(tmp_path, kind=OnSqlite) as group:
         await write(group, VALUES[:2])
         await group.stop("b")
         FAULTS[fault](tmp_path / "b")
@@ -137,17 +137,17 @@ async def test_a_leader_that_cannot_read_what_a_peer_lacks_repairs_itself_or_say
     FAULTS["a corrupt entry"](tmp_path / leader.name)
     await group.start("c")
     await until(lambda: group.values("c") == VALUES if repairs
-                else any("repair=True" in failure.text for failure in leader.status().failures))
+                else any("without repair=False" in failure.text for failure in leader.status().failures))
     await group.__aexit__()
 
 
 @pytest.mark.parametrize("fault", [name for name in FAULTS if name != "no log"])
 @in_loop
-async def test_without_the_option_no_segment_is_touched_and_the_advice_is_safe(tmp_path, fault):
-    group = await stopped_with_c_behind(tmp_path)
+async def test_without_repairs_no_segment_is_touched_and_the_advice_is_safe(tmp_path, fault):
+    group = await stopped_with_c_behind(tmp_path, repair=False)
     FAULTS[fault](tmp_path / "b")
     before = [path.read_bytes() for path in segments(tmp_path / "b")]
-    with pytest.raises(CorruptionError, match="try: start this member with repair=True"):
+    with pytest.raises(CorruptionError, match="try: start this member without repair=False"):
         await group.start("b")
     assert [path.read_bytes() for path in segments(tmp_path / "b")] == before
 
@@ -155,7 +155,7 @@ async def test_without_the_option_no_segment_is_touched_and_the_advice_is_safe(t
 @pytest.mark.parametrize("is_by_hand", [False, True])
 @in_loop
 async def test_a_log_that_an_operator_has_shortened_elects_no_lagging_member(tmp_path, is_by_hand):
-    group = await stopped_with_c_behind(tmp_path)
+    group = await stopped_with_c_behind(tmp_path, repair=False)
     flip(first := segments(tmp_path / "b")[0], 4500)
     if is_by_hand:
         with pytest.raises(CorruptionError):
@@ -178,7 +178,7 @@ async def test_a_log_that_an_operator_has_shortened_elects_no_lagging_member(tmp
 @pytest.mark.parametrize("corrupt", ["bc", "abc"])
 @in_loop
 async def test_one_intact_log_is_enough_and_can_be_made_of_corrupt_ones(tmp_path, corrupt):
-    async with Group(tmp_path, repair=True) as group:
+    async with Group(tmp_path) as group:
         await write(group, VALUES[:4])
     for number, name in enumerate(corrupt):
         flip(segments(tmp_path / name)[0], 1500 + 3200 * number)
@@ -197,7 +197,7 @@ async def test_one_intact_log_is_enough_and_can_be_made_of_corrupt_ones(tmp_path
 @in_loop
 async def test_a_state_that_is_ahead_of_its_lost_log_accepts_no_other_history(tmp_path):
     machines = {name: OnSqlite(tmp_path / f"{name}.db") for name in "abc"}
-    group = await stopped_with_c_behind(tmp_path, machines.get, repair=True)
+    group = await stopped_with_c_behind(tmp_path, machines.get)
     FAULTS["a corrupt entry"](tmp_path / "b")
     b, c = [await group.start(name, sm=machines[name]) for name in "bc"]
     with pytest.raises(RequestDenied, match="ahead of what is left"):
@@ -214,20 +214,45 @@ async def test_a_state_that_is_ahead_of_its_lost_log_accepts_no_other_history(tm
 
 @in_loop
 async def test_no_file_of_a_running_member_or_of_the_only_voter_is_moved(tmp_path):
-    async with Group(tmp_path, "a", repair=True) as group:
+    async with Group(tmp_path, "a") as group:
         await write(group, VALUES[:1])
         await group.replicas["a"].snapshot()
         FAULTS["a corrupt snapshot"](tmp_path / "a")
         with pytest.raises(LogLocked):
-            await Group(tmp_path, repair=True).start("a")
+            await Group(tmp_path).start("a")
     with pytest.raises(CorruptionError, match="restore a backup"):
         await group.start("a")
     assert not (tmp_path / "a/set-aside").exists()
 
 
+@pytest.mark.sampled
+@pytest.mark.parametrize("names", ["b", "abc"], ids=["founded alone", "left alone"])
+@pytest.mark.parametrize(("fault", "has_snapshot"), [
+    (fault, has_snapshot) for fault in FAULTS for has_snapshot in (False, True)
+    if has_snapshot or fault != "a corrupt snapshot"])
+@in_loop
+async def test_the_only_voter_keeps_its_files_and_names_a_restore(tmp_path, names, fault, has_snapshot):
+    async with Group(tmp_path, names, segment_size="16KiB") as group:
+        await write(group, VALUES[:1])
+        if has_snapshot:
+            await group.replicas["b"].snapshot()
+        await write(group, VALUES[1:])
+        if names != "b":
+            await (await group.leader()).transfer_leadership("b")
+            for name in "ac":
+                await group.replicas["b"].change_config(remove=[name])
+    FAULTS[fault](tmp_path / "b")
+    before = [path.read_bytes() for path in segments(tmp_path / "b")]
+    for _ in range(2):
+        with pytest.raises(CorruptionError, match="restore a backup"):
+            await group.start("b")
+    assert [path.read_bytes() for path in segments(tmp_path / "b")] == before
+    assert not (tmp_path / "b/set-aside").exists()
+
+
 @in_loop
 async def test_the_oldest_and_the_newest_files_stay_aside(tmp_path):
-    async with Group(tmp_path, repair=True) as group:
+    async with Group(tmp_path) as group:
         await write(group, VALUES[:2])
         for _ in range(4):
             await group.stop("b")
@@ -246,7 +271,7 @@ async def test_what_the_scrub_finds_is_repaired(tmp_path, fault, count):
         await (await group.leader()).transfer_leadership("a")
         await write(group, VALUES[:count])
         await group.stop("b")
-        b = await group.start("b", scrub=1, repair=True)
+        b = await group.start("b", scrub=1)
         await group.level()
         await b.snapshot()
         FAULTS[fault](tmp_path / "b")
@@ -265,7 +290,7 @@ async def test_a_state_in_memory_is_not_given_its_operations_twice(tmp_path):
         await (await group.leader()).transfer_leadership("a")
         await write(group, VALUES[:9])
         await group.stop("b")
-        b = await group.start("b", scrub=1, repair=True)
+        b = await group.start("b", scrub=1)
         await group.level()
         flip(segments(tmp_path / "b")[-1])
         FAULTS["corrupt metadata"](tmp_path / "b")
@@ -283,7 +308,7 @@ async def test_a_member_that_loses_the_snapshot_before_its_empty_log_elects_no_l
             await group.replicas["a"].snapshot()
         await group.stop("b")
         flip(segments(tmp_path / "b")[0])
-        await group.start("b", repair=True)
+        await group.start("b")
         await group.level()
         await group.__aexit__()
         assert not segments(tmp_path / "b")
@@ -297,7 +322,7 @@ async def test_a_member_that_loses_the_snapshot_before_its_empty_log_elects_no_l
 @in_loop
 async def test_a_repaired_state_on_disk_is_not_continued_by_a_recovered_group(tmp_path, fault, has_snapshot):
     machines = {name: OnSqlite(tmp_path / f"{name}.db") for name in "abc"}
-    group = await stopped_with_c_behind(tmp_path, machines.get, repair=True)
+    group = await stopped_with_c_behind(tmp_path, machines.get)
     FAULTS[fault](tmp_path / "b")
     if not has_snapshot:
         min(tmp_path.glob("b/snapshots/*")).unlink()
@@ -318,7 +343,7 @@ async def test_a_refilled_member_does_not_compare_its_first_state_again(tmp_path
         def state_hash(self):
             return f"second format: {super().state_hash()}"
 
-    async with Operated(tmp_path, repair=True) as group:
+    async with Operated(tmp_path) as group:
         await write(group, VALUES[:2])
         await group.stop("b")
         flip(segments(tmp_path / "b")[0])
@@ -403,7 +428,7 @@ async def test_the_database_of_a_founder_that_yields_is_set_aside(tmp_path, lead
 
 
 async def founded_on_a_database(directory, kind=OnSqlite):
-    group, machine = Operated(directory, kind=kind, repair=True), kind(directory / "a.db")
+    group, machine = Operated(directory, kind=kind), kind(directory / "a.db")
     machine.db.execute("insert into ops values (null, 0, ?)", [b"from before"])
     await group.start("a", peers={"a": group.peers["a"]}, sm=machine)
     await write(group, ["x"])
@@ -507,7 +532,7 @@ async def test_a_member_without_its_state_remembers_that_it_had_a_snapshot(tmp_p
     shutil.rmtree(tmp_path / name / "snapshots")
     if name == "b":
         flip(segments(tmp_path / "b")[0], 5000)
-    with pytest.raises(CorruptionError, match="repair=True"):
+    with pytest.raises(CorruptionError, match="without repair=False"):
         await group.make(name, sm=OnSqlite(tmp_path / "empty.db"), repair=False).start()
     repaired = await group.start(name, sm=OnSqlite(tmp_path / "empty.db"))
     await is_refilled(group)

@@ -157,7 +157,7 @@ def refusal_of(server: ServerNegotiation, frame: Frame, error: type[Exception], 
 
 
 def authenticating(*, trusted: bool = True) -> ServerNegotiation:
-    server = ServerNegotiation(trusted=trusted)
+    server = ServerNegotiation(distrust=None if trusted else AuthenticationRefused("a public address"))
     server.receive(from_client(**OFFER))
     return server
 

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import time
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 
 import pytest
 from support.replicas.replica_process import free_addresses
@@ -30,7 +30,14 @@ from kudu_storage import Tls, client, schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.settings import ClientSettings
-from kudu_storage.errors import AuthenticationRefused, InvalidArgument, KuduNotAuthorized, RemoteError, WrongType
+from kudu_storage.errors import (
+    AuthenticationRefused,
+    InvalidArgument,
+    KuduNotAuthorized,
+    RemoteError,
+    ServerUnavailable,
+    WrongType,
+)
 from kudu_storage.rpc import Channel, ConnectionOptions, Method, connect
 
 FAR = 4_000_000_000
@@ -168,6 +175,39 @@ async def test_a_member_is_a_superuser_and_other_certificates_follow_the_access_
                 await call(master, method, as_user(name))
         with pytest.raises(AuthenticationRefused):
             await call(master, LIST_TABLES, ConnectionOptions(user="member"))
+
+
+@pytest.mark.parametrize("flags", [{"user_acl": "ann"}, {"superuser_acl": "ann"}, {"authz_policy_file": "policy.toml"}])
+def test_a_list_or_a_policy_requires_authentication_unless_that_flag_is_given(tmp_path, flags):
+    with pytest.raises(InvalidArgument, match=rf"--{min(flags)} would exclude no user.*--rpc_authentication=optional"):
+        Master(fs_wal_dir=tmp_path, **flags)
+    for more, is_required in [({"rpc_authentication": "optional"}, False), ({"keytab_file": "kudu.keytab"}, True),
+                              ({"keytab_file": "kudu.keytab", "rpc_authentication": "optional"}, False)]:
+        master = Master(fs_wal_dir=tmp_path, **flags, **more)
+        assert master.base.keyring.terms.require_authentication == is_required
+        assert (master.flags.shown("rpc_authentication", True) == "required") == is_required
+
+
+def test_lists_that_name_everyone_require_nothing(tmp_path):
+    assert not Master(fs_wal_dir=tmp_path, user_acl="*", superuser_acl="").base.keyring.terms.require_authentication
+
+
+@pytest.mark.parametrize(("has_policy", "flags", "is_enforced"), [
+    (True, {}, True), (False, {}, False), (True, {"tserver_enforce_access_control": False}, False)])
+@in_loop
+async def test_a_tablet_server_follows_the_masters_policy_from_its_start(tmp_path, has_policy, flags, is_enforced):
+    (policy := tmp_path / "policy.toml").write_text("[grants]")
+    address, stranger = free_addresses("m")["m"], connection_options(tls=tls_of(tmp_path, "app"))
+    list_tablets = Method("kudu.tserver.TabletServerService", "ListTablets")
+    async with TabletServer(**flags_of(tmp_path, "t", tserver_master_addrs=address, **flags)) as server:
+        await call(server, list_tablets, connection_options(tls=tls_of(tmp_path, "db-x")))
+        if not flags:
+            with pytest.raises(ServerUnavailable, match="whether the cluster has a policy"):
+                await call(server, list_tablets, stranger)
+        async with lone_master(tmp_path, rpc_bind_addresses=address, authz_policy_file=policy if has_policy else ""):
+            await server.ready()
+            with pytest.raises(RemoteError, match="Not authorized") if is_enforced else nullcontext():
+                await call(server, list_tablets, stranger)
 
 
 @in_loop

@@ -43,7 +43,7 @@ async def test_a_jwt_is_not_exchanged_for_an_authentication_token(tmp_path: Path
 async def test_only_the_service_user_may_send_heartbeats(superusers: str, tmp_path: Path) -> None:
     heartbeat = {"common": {"ts_instance": {"permanent_uuid": b"f" * 32, "instance_seqno": 1}}}
     async with Stage(tmp_path) as stage:
-        master = await stage.master(superuser_acl=superusers)
+        master = await stage.master(superuser_acl=superusers, rpc_authentication="optional")
         assert (await ask(master, "TSHeartbeat", heartbeat, user=this_user()))[0].needs_reregister
         with pytest.raises(RemoteError, match="unauthorized access"):
             await ask(master, "TSHeartbeat", heartbeat, user="admin")

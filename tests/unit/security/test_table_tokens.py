@@ -57,7 +57,8 @@ class Calls:
 @pytest.fixture
 def server(tmp_path):
     return TabletServer(fs_wal_dir=tmp_path, tserver_master_addrs="", rpc_bind_addresses="127.0.0.1:0",
-                        webserver_port=0, tserver_enforce_access_control=True, superuser_acl="admin")
+                        webserver_port=0, tserver_enforce_access_control=True, superuser_acl="admin",
+                        rpc_authentication="optional")
 
 
 def with_a_tablet(test):

@@ -39,7 +39,7 @@ async def open_to(user, server):
 def test_stranger_may_call_nothing_and_a_user_only_what_clients_need(tmp_path, kind, flags, for_users):
     async def run():
         async with kind(fs_wal_dir=tmp_path, rpc_bind_addresses="127.0.0.1:0", webserver_enabled=False,
-                        user_acl="a_user", **flags) as server:
+                        user_acl="a_user", rpc_authentication="optional", **flags) as server:
             await server.ready()
             assert await open_to("a_stranger", server) == set()
             assert await open_to("a_user", server) == OF_BOTH | for_users

@@ -349,7 +349,7 @@ async def test_corrupt_requests_get_a_response(tmp_path: Path, caplog: pytest.Lo
 @in_loop
 async def test_users_read_servers_replicate_and_superusers_do_all(tmp_path: Path) -> None:
     methods = ("Ping", "ListTablets", "GetStatus", "Quiesce", "GetNodeInstance", "CheckSessionActive", "GetFlags")
-    async with serving(tmp_path, superuser_acl="boss", user_acl="ann,bob") as server:
+    async with serving(tmp_path, superuser_acl="boss", user_acl="ann,bob", rpc_authentication="optional") as server:
         for user, expected in {"boss": "yyyyyyy", "bob": "yyy----", ConnectionOptions().user: "y--yyy-",
                                "eve": "-------"}.items():
             caller, allowed = Caller(server.server.address, server.server.uuid, ConnectionOptions(user=user)), ""

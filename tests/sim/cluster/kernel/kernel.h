@@ -85,7 +85,7 @@ typedef struct {
     uint16_t port;
 } Address;
 
-typedef enum { OTHER, NEW_SOCKET, LISTENER, CONNECTED, DISK_FILE, UNIX_SOCKET } Kind;
+typedef enum { OTHER, NEW_SOCKET, LISTENER, CONNECTED, DISK_FILE, UNIX_SOCKET, SOCK_DIAG } Kind;
 
 /* What this process knows about one of its file descriptors. */
 typedef struct {

@@ -5,6 +5,9 @@
 #include "network.h"
 
 #include <arpa/inet.h>
+#include <linux/inet_diag.h>
+#include <linux/netlink.h>
+#include <linux/sock_diag.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -60,6 +63,8 @@ EXPORT int socket(int family, int type, int protocol) {
         return REAL(socket)(family, type, protocol);
     if (family == AF_UNIX)
         return unix_adopt(REAL(socket)(family, type, protocol));
+    if (family == AF_NETLINK && protocol == NETLINK_SOCK_DIAG)
+        return new_descriptor(SOCK_DIAG);
     if (family == AF_INET && (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) == SOCK_DGRAM)
         return new_descriptor(OTHER);       /* Every call on it fails, also those that ask for the machine's interfaces. */
     if (family != AF_INET || (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) != SOCK_STREAM)
@@ -185,6 +190,8 @@ EXPORT ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
 }
 
 EXPORT ssize_t send(int fd, const void *data, size_t size, int flags) {
+    if (kind_of(fd) == SOCK_DIAG)
+        return (ssize_t)size;
     if (is_socket(fd) || kind_of(fd) == UNIX_SOCKET)
         return sendmsg(fd, &(struct msghdr){.msg_iov = &(struct iovec){(void *)data, size}, .msg_iovlen = 1}, flags);
     if (IS_SIMULATED)
@@ -192,7 +199,18 @@ EXPORT ssize_t send(int fd, const void *data, size_t size, int flags) {
     return REAL(send)(fd, data, size, flags);
 }
 
+/* The response to any question about a socket: all simulated processes have one user. */
+static ssize_t describe_socket(void *buffer, socklen_t size) {
+    struct { struct nlmsghdr header; struct inet_diag_msg found; } response = {
+        {.nlmsg_len = sizeof response, .nlmsg_type = SOCK_DIAG_BY_FAMILY},
+        {.idiag_state = TCP_ESTABLISHED, .idiag_uid = geteuid(), .idiag_inode = 1}};
+    give(&response, sizeof response, buffer, &size);
+    return size;
+}
+
 EXPORT ssize_t recv(int fd, void *buffer, size_t size, int flags) {
+    if (kind_of(fd) == SOCK_DIAG)
+        return describe_socket(buffer, (socklen_t)size);
     count_io_call();
     if (kind_of(fd) == UNIX_SOCKET)
         return unix_receive(fd, buffer, size, flags);

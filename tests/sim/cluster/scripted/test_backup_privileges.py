@@ -21,8 +21,7 @@ shop = {users = ["nightly"], tables = ["shop.*"], actions = ["select"], columns 
 def with_policy(directory):
     (directory / "policy.toml").write_text(POLICY)
     return SimulatedCluster(1, flags={"superuser_acl": "admin"},
-                            master_flags={"authz_policy_file": directory / "policy.toml"},
-                            tserver_flags={"tserver_enforce_access_control": True})
+                            master_flags={"authz_policy_file": directory / "policy.toml"})
 
 
 @pytest.mark.slow

@@ -77,7 +77,7 @@ def run_member(arguments):
         machine = MACHINES[kind](f"{disk}/db")
         machine.code_version = version
         replica = consensus.RaftReplica(f"{disk}/raft", sm=machine, admin=True, segment_size="16KiB", scrub=60,
-                                        repair=True, **options)
+                                        insecure=True, **options)
         await replica.start()
         _running.append(replica)
         await asyncio.gather(replica.serve_forever(), record_terms(replica))

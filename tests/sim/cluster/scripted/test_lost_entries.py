@@ -119,7 +119,8 @@ def test_one_intact_master_repairs_the_logs_of_the_others(cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(("cluster", "restarts"), [
     (SimulatedCluster(tserver_flags=FLUSHES), False),
-    (SimulatedCluster(tserver_flags=FLUSHES | {"encrypt_data_at_rest": True, "block_manager": "file"}), True)],
+    (SimulatedCluster(tserver_flags=FLUSHES | {"encrypt_data_at_rest": True, "encryption_key_provider": "default",
+                                               "block_manager": "file"}), True)],
     ids=["plain", "encrypted and restarted"])
 def test_the_rows_of_a_diverged_replica_can_be_read_after_it_was_replaced(cluster, client, tmp_path, restarts):
     (tablet,) = new_table(cluster)

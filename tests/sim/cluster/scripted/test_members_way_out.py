@@ -34,7 +34,7 @@ from sim.cluster.world import note
 pytestmark = pytest.mark.sampled
 PEERS = {name: f"{name}:7000" for name in "abc"}
 MACHINES = {"in memory": InMemory, "on disk": OnSqlite}
-OPTIONS = {"plain": {}, "repair": {"repair": True}, "encrypted": {"key": "k" * 32}}
+OPTIONS = {"no repair": {"repair": False}, "repair": {}, "encrypted": {"key": "k" * 32, "repair": False}}
 GROUPS = pytest.mark.parametrize(("machine", "options"), [(one, other) for one in MACHINES for other in OPTIONS])
 PART_COUNT = 6
 _running, _errors = [], []      # In a member's process, its replica and the error that has stopped it.
@@ -44,7 +44,7 @@ _running, _errors = [], []      # In a member's process, its replica and the err
 def run_member(arguments):
     async def run():
         without, key = options.pop("without", None), options.pop("key", None)
-        replica = consensus.RaftReplica(directory, sm=MACHINES[machine](f"{state}/db"), admin=True,
+        replica = consensus.RaftReplica(directory, sm=MACHINES[machine](f"{state}/db"), admin=True, insecure=True,
                                         segment_size="16KiB", key=key and key.encode(), **options)
         await replica.start()
         _running.append(replica)

@@ -190,7 +190,7 @@ def test_a_user_without_rights_is_refused(tmp_path):
     async def refusals():
         async with TabletServer(fs_wal_dir=str(tmp_path / "server"), rpc_bind_addresses="sim:7050",
                                 tserver_master_addrs="", webserver_enabled=False, superuser_acl="boss",
-                                user_acl="ann", trusted_subnets="10.0.0.0/8") as server:
+                                user_acl="ann", rpc_authentication="optional", trusted_subnets="10.0.0.0/8") as server:
             return [await asyncio.to_thread(refusal, *arguments) for arguments in (
                 ("remote_replica", "delete", server.address, UNKNOWN, "why"),
                 ("remote_replica", "unsafe_change_config", server.address, UNKNOWN, UNKNOWN, "--dry_run"),

@@ -141,6 +141,7 @@ def run_member(arguments):
         machine.fault, machine.rejection = fault or None, Narrowed if name == "c" else Rejected
         replica = consensus.RaftReplica(f"{disk}/raft", me=name, peers={**PEERS, name: "0.0.0.0:7000"}, sm=machine,
                                         tls=tls_in(certificates), admin="all" if certificates else True,
+                                        insecure=not certificates,
                                         segment_size="16KiB", key=b"k" * 32 if name == "b" else None,
                                         snapshot_every=rng.choice(["4KiB", "16KiB", "16KiB", "256KiB"]),
                                         cache_size=rng.choice(["4KiB", "1MiB"]), scrub=rng.choice([None, None, 5]))

@@ -313,7 +313,8 @@ def test_each_event_on_a_disk_has_a_way_out(cluster, client, event, role):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["bad block", "failed data disk", "new data disks", "removed wals"])
-@pytest.mark.parametrize("cluster", [new_cluster(False), new_cluster(encrypt_data_at_rest=True),
+@pytest.mark.parametrize("cluster", [new_cluster(False),
+                                     new_cluster(encrypt_data_at_rest=True, encryption_key_provider="default"),
                                      new_cluster(block_manager="file")], ids=["unsynced", "encrypted", "files"])
 def test_other_configurations_have_the_same_ways_out(cluster, client, event):
     test_each_event_on_a_disk_has_a_way_out(cluster, client, event, "leader")
