@@ -33,7 +33,6 @@ from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.partitioning import Partitioning
-from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.common.arguments import directory, seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduNotFound, Unsupported
@@ -42,7 +41,7 @@ from kudu_storage.fs.files.layout import INSTANCE
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.process.forks import process_lock
 from kudu_storage.rpc.certificate_files import Tls
-from kudu_storage.schema.comparison import check_same, check_version_column, wanted_schema
+from kudu_storage.schema.comparison import check_version_column, wanted_schema
 from kudu_storage.schema.schema import Schema
 
 _CHANGE_S: Final = 600.0
@@ -162,7 +161,7 @@ class Node:
         Args:
             name: The table's name.
             create: A schema with which to create the table if it does not exist. If it does, it must have these
-                columns. Any number of processes may pass it at once.
+                columns, or fit the class as in `Tablet.open()`. Any number of processes may pass it at once.
             partitioning: How a new table is split into tablets. By default it has one.
             version_column: A column whose value an upsert must raise in order to replace a row.
             evolve: Treat `create` as today's schema, and add the columns that the table lacks, as in `Tablet.open()`.
@@ -311,7 +310,7 @@ class _Wanted:
             if survey.leader is not None:
                 with contextlib.suppress(TimeoutError):     # A creation that has begun goes on.
                     async with asyncio.timeout(min(max(deadline.left_s, _ATTEMPT_S_MIN), _ATTEMPT_S_MAX)):
-                        info = self._checked(await self._open_or_create(client))
+                        info = await self._open_or_create(client)
                         # This waits for the tablets of a new table, and spares local lookups the masters.
                         await client.cluster.locations.map_of(info, client._deadline())
                         return info
@@ -319,17 +318,13 @@ class _Wanted:
 
     async def _open_or_create(self, client: BaseClient) -> TableInfo:
         if self.schema is not None:
-            opening = client._evolve_table if self.evolves else client._open_or_create
-            return await opening(self.name, self.schema, self.partitioning or _one_tablet(), None, self.version_column)
+            return await client._evolve_table(self.name, self.schema, self.partitioning or _one_tablet(), None,
+                                              self.version_column, evolves=self.evolves)
         try:
-            return await client.cluster.open_table(self.name, client._deadline())
+            info = await client.cluster.open_table(self.name, client._deadline())
         except KuduNotFound as error:
             error.advice = "create=schema, to create it"
             raise
-
-    def _checked(self, info: TableInfo) -> TableInfo:
-        if self.schema is not None and not self.evolves:
-            check_same(info.schema, for_a_cluster(self.schema), None, advice="evolve=True, or another name")
         check_version_column(info.version_column, self.version_column, None)
         return info
 

@@ -20,16 +20,14 @@ def wanted_schema(create: object) -> Schema | None:
     return create
 
 
-def check_same(there: Schema, wanted: Schema, path: str | None, *,
-               advice: str = "evolve=True, or open() without create and then new_table_alterer(), or another table_name"
-               ) -> None:
+def check_same(there: Schema, wanted: Schema, path: str | None) -> None:
     """Raise InvalidArgument if the columns differ in the values they hold. Storage attributes may differ."""
     found = list(_differences(there, wanted))
     if found:
         shown = "; ".join(found[:_DIFFERENCES_SHOWN])
         more = f"; and {len(found) - _DIFFERENCES_SHOWN} more" if len(found) > _DIFFERENCES_SHOWN else ""
         raise InvalidArgument(f"the table already exists with a different schema: {shown}{more}", path=path,
-                              advice=advice)
+                              advice="evolve=True, or open it without create and alter it, or another table name")
 
 
 def check_version_column(stored: str | None, wanted: str | None, path: str | None) -> None:
