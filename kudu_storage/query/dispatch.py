@@ -203,7 +203,7 @@ class Dispatcher:
             "memory" in qualifiers or (database, schema) == ("memory", "main"))
 
     def _refuse_transaction(self) -> None:
-        if self._connection._snapshots.is_in_transaction:       # D2
+        if self._connection._snapshots.is_in_transaction:
             raise Unsupported("Kudu's tables cannot be written within a transaction: ROLLBACK would not undo it",
                               advice="COMMIT or ROLLBACK first")
 
