@@ -76,7 +76,7 @@ def with_members(record: Enums, members: Sequence[Member], column: str, fits: Ca
         record.setdefault(member.enum, {})[member.name] = member.value
     if fits(record) or not members:
         return record
-    sums = record.setdefault(_SUMS, [[0, 0]])       # M3
+    sums = record.setdefault(_SUMS, [[0, 0]])
     earlier = [one for one in members if not one.is_alias and one not in new and one.name in record.get(one.enum, ())]
     for member in filter(_spells_its_value, earlier + new):
         _remove(record, member)
@@ -133,7 +133,7 @@ def _refusal(column: str, name: str, value: Any, member: Member, *, may_be_renam
 
 
 def _under_recorded_names(record: Enums, members: Sequence[Member]) -> list[Member]:
-    """M2."""
+    """Return the members with the names that the record has for their enums (M2)."""
     own = {one.enum: one.enum for one in members}
     unclaimed = [name for name in record if name != _SUMS and name not in own]
     for member in [*members, *(one._replace(name="") for one in members if not one.is_nested)]:

@@ -148,6 +148,14 @@ def test_create_is_compared_with_the_table(node):
         node.table("t", version_column="more")
 
 
+def test_a_tablet_that_becomes_a_node_keeps_the_record_of_its_class(tmp_path):
+    first, shifted = (schema_of(dataclasses.make_dataclass("User", [("id", int), ("role", enum.Enum("Role", members))]),
+                                "id") for members in ("ADMIN GUEST", "OWNER ADMIN GUEST"))
+    Tablet.create(tmp_path / "node", first, table_name="users").close()
+    with Node.from_tablet(tmp_path / "node") as node, pytest.raises(InvalidArgument, match="the member ADMIN as 1"):
+        node.table("users", create=shifted)
+
+
 def test_a_class_is_checked_without_evolve_too(node):
     def start(members, *more, **options):
         cls = dataclasses.make_dataclass("User", [("id", int), ("role", enum.Enum("Role", members)), *more])
