@@ -21,7 +21,6 @@ from kudu_storage.client.table import Table
 from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.partial_row import StrictRow
 from kudu_storage.table.methods import At
 from kudu_storage.table.result import Row
 
@@ -38,7 +37,6 @@ def check_consistency(consistency: object) -> None:
 class _Lookups(OpenTable):
     """What the blocking and the asyncio table share."""
 
-    client: Any
     consistency = LINEARIZABLE
     """The default of the table's lookups."""
 
@@ -76,7 +74,7 @@ class NodeTable(_Lookups, Table):
     def _deferred(cls, open_table: Callable[[], NodeTable]) -> Self:
         """Return a table that its first use opens, for a process that has yet to fork."""
         table = cls.__new__(cls)
-        vars(table).update(_open=open_table, _row_class=StrictRow, _session_row_class=StrictRow)
+        table._open = open_table
         return table
 
     @cached_property
@@ -216,7 +214,7 @@ class NodeClient(_NodeClient, Client):
 class AsyncNodeClient(_NodeClient, aio.Client):
     def __init__(self, home: Home) -> None:
         self.home = home
-        super().__init__(self.master_addrs, tls=home.settings.tls, strict_values=True)
+        super().__init__(self.master_addrs, tls=home.settings.tls)
         self._new_synchronous = lambda: NodeClient(home)
 
     def _table_from(self, info: TableInfo) -> AsyncNodeTable:

@@ -12,7 +12,7 @@ from typing import Any
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.cell_rules import time_of_text
+from kudu_storage.schema.cell_rules import RULES
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema
 
@@ -82,5 +82,5 @@ def _value_of(column: ColumnSchema, given: Any) -> Any:
     if isinstance(given, str) and kind == "DATE":
         return datetime.date.fromisoformat(given)
     if isinstance(given, str) and kind == "UNIXTIME_MICROS":
-        return time_of_text(given)
+        return RULES[kind][1](column, given)
     return given if isinstance(given, int) else None

@@ -38,8 +38,9 @@ _OPTIONS: Final = (
     click.option("--dates", type=click.Choice(["dmy", "mdy", "ymd"]), help="Order of day, month and year in dates."),
     click.option("--century", type=int, metavar="YEAR",
                  help="First year of the 100-year range that two-digit years fall in, such as 1950."),
-    click.option("--zone", default="UTC", show_default=True, metavar="ZONE",
-                 help="Time zone of timestamps that do not specify one, such as Europe/Berlin or +01:00."),
+    click.option("--zone", metavar="ZONE",
+                 help="Time zone of timestamps that do not specify one, such as Europe/Berlin or +01:00. It is "
+                      "required for them, unless this machine is in UTC."),
     click.option("--epoch", type=click.Choice(["s", "ms", "us", "ns"]),
                  help="Unit of numbers in date and timestamp columns, counted from the Unix epoch."),
     click.option("--null", multiple=True, metavar="WORD",

@@ -41,7 +41,7 @@ from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration, duration_seconds
-from kudu_storage.errors import TabletClosed, WrongLoop
+from kudu_storage.errors import InvalidArgument, TabletClosed, WrongLoop
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
@@ -81,10 +81,12 @@ class Client(BaseClient):
             rpc_timeout: The timeout for one RPC to a master, in seconds.
             write_timeout: The timeout for a single-row write, in seconds.
             **access: `require_authentication`, `encryption_policy`, `jwt`, `trusted_certificates`,
-                `sasl_protocol_name`, `strict_values` and `tls`, as for the synchronous client.
+                `sasl_protocol_name` and `tls`, as for the synchronous client. `strict_values` can only be True.
         """
         admin_timeout, rpc_timeout, write_timeout = (
             cast(float, duration_seconds(given) or given) for given in (admin_timeout, rpc_timeout, write_timeout))
+        if not access.setdefault("strict_values", True):
+            raise InvalidArgument("the asyncio client converts no values", advice="leave strict_values out")
         super().__init__(SynchronousClient, masters, admin_timeout, rpc_timeout, **access)
         self.write_timeout = write_timeout
         """The time limit for writing one row, in seconds."""
@@ -273,8 +275,10 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     Their `timeout` is the client's `write_timeout` by default. Any other is 30 seconds.
     """
 
+    client: Client
+
     def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info, client.settings.strict_values)
+        super().__init__(info)
         self.client = client
         self._bind()
 

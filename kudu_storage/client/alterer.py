@@ -214,7 +214,7 @@ class TableChanges:
                 if what._first_name in columns:
                     columns[what._name] = columns.pop(what._first_name)
             else:
-                found = what.key_range(schema, self._open._strict_values)
+                found = what.key_range(schema, self._open._bound_leniency)
                 bounds = step.add_range_partition if kind == _ADD_RANGE else step.drop_range_partition
                 found.put(schema, bounds.range_bounds)
                 features.add(ADD_DROP_RANGE_PARTITIONS)

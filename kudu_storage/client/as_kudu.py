@@ -23,10 +23,10 @@ def install_as_kudu() -> types.ModuleType:
     """Make `import kudu` in this process import this package in place of kudu-python.
 
     Call it before the first `import kudu`. Constants are numbers there, and schemas are refused where kudu-python
-    refuses them, in build().
+    refuses them, in build(). Clients get `strict_values=False` by default.
     """
     from kudu_storage import client
-    from kudu_storage.client import schema
+    from kudu_storage.schema import row_values
 
     kudu = types.ModuleType("kudu", client.__doc__)
     kudu.__path__ = []
@@ -35,7 +35,7 @@ def install_as_kudu() -> types.ModuleType:
     for name in _MODULES:
         sys.modules[f"kudu.{name}"] = module = _with_numbers(importlib.import_module(f"kudu_storage.client.{name}"))
         setattr(kudu, name, module)
-    schema.is_strict = True
+    row_values.is_installed_as_kudu = True
     return kudu
 
 

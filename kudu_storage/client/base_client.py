@@ -23,6 +23,7 @@ from kudu_storage.client.util import from_hybridtime
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.schema.comparison import check_version_column
+from kudu_storage.schema.row_values import Leniency
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_in
 from kudu_storage.table.evolution import alterations_to_open, for_a_new_table
@@ -40,7 +41,7 @@ class BaseClient:
     def __init__(self, worker_class: type[Client], masters: str | Iterable[str], admin_timeout_s: float,
                  rpc_timeout_s: float, *, sasl_protocol_name: str | None = None, require_authentication: bool = False,
                  encryption_policy: int = 0, jwt: str | None = None,
-                 trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool = False,
+                 trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool | None = None,
                  tls: Tls | None = None) -> None:
         self._addresses = parse_addresses(masters)
         self._admin_timeout_s, self._rpc_timeout_s = admin_timeout_s, rpc_timeout_s
@@ -52,7 +53,7 @@ class BaseClient:
         self.settings = ClientSettings(
             worker_class, tuple(self.master_addrs), admin_timeout_s * 1000, rpc_timeout_s * 1000, sasl_protocol_name,
             bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt),
-            strict_values=bool(strict_values), tls=tls)
+            strict_values=strict_values, tls=tls)
 
     @property
     def cluster(self) -> Cluster:
@@ -102,7 +103,7 @@ class BaseClient:
         if version_column is not None:
             version_column_in(schema, version_column)
         schema = for_a_new_table(for_a_cluster(schema))
-        partitions = partitioning.partitions(schema, self.settings.strict_values)
+        partitions = partitioning.partitions(schema, Leniency.of_bounds(self.settings.strict_values))
         await self.cluster.catalog.create(name, schema, partitions, self._deadline(),
                                           num_replicas=n_replicas, owner=owner, comment=comment, extra_configs=configs)
 

@@ -44,7 +44,7 @@ from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.errors import KuduBadStatus
 from kudu_storage.process.forks import PerProcess, process_lock
-from kudu_storage.process.process_end import Finalizer
+from kudu_storage.process.process_end import Finalizer, is_clean_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls
@@ -81,8 +81,9 @@ class Client(BaseClient):
         jwt: A JSON Web Token to authenticate with.
         trusted_certificates: The CA certificates (PEM) of the servers to which the JWT may be sent.
         negotiation_timeout_ms: The timeout for opening and negotiating a connection. The default is 10 seconds.
-        strict_values: Let rows take only the values that an embedded tablet takes. By default, what kudu-python
-            truncates or rounds is stored in that way with a warning, except in a key.
+        strict_values: With True, `new_insert()` and its relatives take only what `insert()` takes. With False, they
+            also truncate text outside the key, and predicates and bounds take a time without a zone as UTC. That is the
+            default after `install_as_kudu()`.
         tls: The certificate with which to authenticate to a cluster that has mutual TLS.
     """
 
@@ -90,7 +91,7 @@ class Client(BaseClient):
                  rpc_timeout_ms: int | float | None = None, sasl_protocol_name: str | None = None,
                  require_authentication: bool = False, encryption_policy: int = ENCRYPTION_OPTIONAL,
                  jwt: str | None = None, trusted_certificates: Iterable[str | bytes] | None = None, *,
-                 negotiation_timeout_ms: float | None = None, strict_values: bool = False,
+                 negotiation_timeout_ms: float | None = None, strict_values: bool | None = None,
                  tls: Tls | None = None) -> None:
         super().__init__(
             Client, addr_or_addrs, (admin_timeout_ms or 30_000) / 1000, (rpc_timeout_ms or 10_000) / 1000,
@@ -161,7 +162,7 @@ class Client(BaseClient):
         tells which. While an exception is being handled, as in a `finally` clause, manual sessions are not flushed,
         and errors of the others are logged.
         """
-        self._close(after_exception=sys.exception() is not None)
+        self._close(after_exception=sys.exception() is not None and not is_clean_exit(sys.exception()))
 
     def _close(self, *, after_exception: bool) -> None:
         if self.is_shut_down:
@@ -170,9 +171,9 @@ class Client(BaseClient):
         for session in self._sessions:
             try:
                 if after_exception:
-                    session.drain_background()
+                    session.abandon()
                 else:
-                    session.drain(also_manual=True)
+                    session.drain()
             except KuduBadStatus as error:
                 failures.append(error)
         self.run(self.cluster.disconnect(self._rpc_timeout_s))
@@ -185,9 +186,9 @@ class Client(BaseClient):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
+    def __exit__(self, kind: object = None, error: BaseException | None = None, _: object = None) -> None:
         """Close. After an exception manual sessions are not flushed, and errors of the others are logged."""
-        self._close(after_exception=kind is not None)
+        self._close(after_exception=kind is not None and not is_clean_exit(error))
 
     # -- the cluster ---------------------------------------------------------------------------------------------------
     def list_tablet_servers(self) -> list[TabletServer]:

@@ -13,7 +13,8 @@ def connect(host: str | Sequence[str], port: int | Sequence[int] = MASTER_PORT, 
             rpc_timeout_ms: int | None = None, require_authentication: bool = False,
             encryption_policy: int = ENCRYPTION_OPTIONAL, jwt: str | None = None,
             trusted_certificates: Iterable[str | bytes] | None = None, *,
-            sasl_protocol_name: str | None = None, strict_values: bool = False, tls: Tls | None = None) -> Client:
+            sasl_protocol_name: str | None = None, strict_values: bool | None = None,
+            tls: Tls | None = None) -> Client:
     """Connect to a Kudu cluster and return a synchronous Client.
 
     `host` is a master's host or a list of them; a host may include its own port, as `host:port`. `port` is one port for

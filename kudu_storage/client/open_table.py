@@ -20,7 +20,7 @@ from kudu_storage.errors import InvalidArgument, KuduTimedOut
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import Changes
-from kudu_storage.schema.partial_row import PartialRow, StrictRow
+from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
@@ -49,7 +49,7 @@ class Column(predicates.Column):
         if isinstance(value, str) and self.spec.type.name == "BINARY":
             with contextlib.suppress(UnicodeEncodeError):
                 value = value.encode()
-        return cell_of(self.spec, cell_value(self.spec, value, Leniency.SAME_VALUE))
+        return cell_of(self.spec, cell_value(self.spec, value, self.parent._bound_leniency))
 
     def __repr__(self) -> str:
         return f"Column({self.name}, parent={self.parent.name}, type={type_name(self.spec)})"
@@ -70,13 +70,10 @@ def _snapshot_time(at: int | datetime.datetime | None) -> int | None:
 class OpenTable:
     """A table's metadata at the time it was opened."""
 
-    _row_class = PartialRow     # Programs for the asyncio client may rely on its truncation of values.
-    _session_row_class = PartialRow
+    client: Any
 
-    def __init__(self, info: TableInfo, strict_values: bool = False) -> None:
-        self.info, self._strict_values = info, strict_values
-        if strict_values:
-            self._row_class = self._session_row_class = StrictRow
+    def __init__(self, info: TableInfo) -> None:
+        self.info = info
 
     @property
     def name(self) -> str:
@@ -118,6 +115,10 @@ class OpenTable:
         """The column whose value an upsert must raise in order to replace a row, or None."""
         return self.info.version_column
 
+    @cached_property
+    def _bound_leniency(self) -> Leniency:
+        return Leniency.of_bounds(self.client.settings.strict_values)
+
     @property
     def _identity(self) -> Hashable:
         return self.info.id
@@ -129,7 +130,7 @@ class OpenTable:
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
         record = prepared(record, kind, self.info.client_schema, self.info.id, expect)
-        row = self._row_class(self.info.client_schema, record, kind)
+        row = PartialRow(self.info.client_schema, record, kind, Leniency.NONE)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))

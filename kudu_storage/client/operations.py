@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.origins import Changes
-from kudu_storage.schema.partial_row import Record
+from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import expectation
@@ -25,7 +25,7 @@ class WriteOperation:
         self.table = table
         record = prepared(record, self.op, table.info.client_schema, table.info.id, expect)
         self._changes = record if type(record) is Changes else None
-        self.row = table._session_row_class(table.info.client_schema, record, self.op)
+        self.row = PartialRow(table.info.client_schema, record, self.op, table._session_leniency)
         self.is_applied = False
         self.condition = None if expect is None else expectation(table.info.client_schema, expect)
 

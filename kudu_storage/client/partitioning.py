@@ -9,8 +9,8 @@ from typing import Any, Final, Self
 
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.errors import KuduInvalidArgument
-from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record, UnroundedRow
-from kudu_storage.schema.row_values import UNSET
+from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
+from kudu_storage.schema.row_values import UNSET, Leniency
 from kudu_storage.schema.schema import Schema
 
 EXCLUSIVE_BOUND, INCLUSIVE_BOUND = 0, 1
@@ -32,9 +32,9 @@ class RangePartition:
         self._levels.append(_level(column_names, num_buckets, seed))
         return self
 
-    def key_range(self, schema: Schema, strict_values: bool = False) -> KeyRange:
+    def key_range(self, schema: Schema, leniency: Leniency = Leniency.SAME_VALUE) -> KeyRange:
         """Return the range with its bounds encoded for the master. For internal use."""
-        return KeyRange(_cells(schema, self._lower, strict_values), _cells(schema, self._upper, strict_values),
+        return KeyRange(_cells(schema, self._lower, leniency), _cells(schema, self._upper, leniency),
                         self._lower_included, self._upper_included, tuple(self._levels) or None)
 
 
@@ -80,14 +80,14 @@ class Partitioning:
         if not self._range_columns:
             raise ValueError("Range partition columns must be set before adding a range partition.")
 
-    def partitions(self, schema: Schema, strict_values: bool = False) -> Partitions:
+    def partitions(self, schema: Schema, leniency: Leniency = Leniency.SAME_VALUE) -> Partitions:
         """Return the partitioning encoded for the master. For internal use. Raises KuduInvalidArgument."""
         if self._range_columns is None and not self._levels:
             raise KuduInvalidArgument("Table partitioning must be specified using add_hash_partitions or "
                                       "set_range_partition_columns", status="Invalid argument", code=4)
         found = Partitions(tuple(self._levels), self._range_columns or (),
-                           tuple(one.key_range(schema, strict_values) for one in self._ranges),
-                           tuple(_cells(schema, row, strict_values) for row in self._splits))
+                           tuple(one.key_range(schema, leniency) for one in self._ranges),
+                           tuple(_cells(schema, row, leniency) for row in self._splits))
         if found.splits and found.has_own_levels:
             raise KuduInvalidArgument("split rows and custom hash bucket schemas for ranges are incompatible: choose "
                                       "one or the other", status="Invalid argument", code=4)
@@ -109,10 +109,10 @@ def _is_included(bound_type: Any) -> bool:
     return found == INCLUSIVE_BOUND
 
 
-def _cells(schema: Schema, row: PartialRow | Record, strict_values: bool) -> Row:
-    """A bound is truncated as the keys of rows are, so that a range has the row that was written with its bound."""
+def _cells(schema: Schema, row: PartialRow | Record, leniency: Leniency) -> Row:
+    """Unlike that of a scan, a bound must be a value of its column."""
     if isinstance(row, BoundRow):
         schema, row = row.schema, {i: value for i, value in enumerate(row.values) if value is not UNSET}
     if not isinstance(row, PartialRow):
-        row = (UnroundedRow if strict_values else PartialRow)(schema, row)
+        row = PartialRow(schema, row, None, leniency)
     return row.cells()

@@ -49,6 +49,8 @@ from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
+from kudu_storage.schema.plain_values import NO_ZONE, ZONE_ADVICE, is_local_time_utc
+from kudu_storage.schema.row_values import Leniency
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
@@ -126,7 +128,7 @@ class ScanSettings[TableT: OpenTable]:
         """Read a snapshot of the rows at the given time.
 
         Args:
-            timestamp: A datetime (UTC if it has no zone), a string, or a hybrid timestamp as an integer.
+            timestamp: A datetime with a time zone, a string, or a hybrid timestamp as an integer.
             format: The `strptime` format of a string timestamp.
         """
         if isinstance(timestamp, int):
@@ -137,6 +139,8 @@ class ScanSettings[TableT: OpenTable]:
                                  "documentation.")
             timestamp = datetime.datetime.strptime(timestamp, format)
         if timestamp.tzinfo is None:
+            if self.table._bound_leniency < Leniency.UTC and not is_local_time_utc():
+                raise InvalidArgument(f"the snapshot time {timestamp} {NO_ZONE}", advice=ZONE_ADVICE)
             timestamp = timestamp.replace(tzinfo=datetime.UTC)
         micros = (timestamp - _EPOCH) // datetime.timedelta(microseconds=1)
         if micros < 0:
@@ -157,7 +161,7 @@ class ScanSettings[TableT: OpenTable]:
 
     def new_bound(self) -> PartialRow:
         """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
-        return BoundRow(self.table.info.client_schema)
+        return BoundRow(self.table.info.client_schema, None, self.table._bound_leniency)
 
     def add_lower_bound(self, bound: PartialRow | Record) -> Self:
         """Read only rows whose primary key is greater than or equal to `bound`."""
@@ -168,7 +172,8 @@ class ScanSettings[TableT: OpenTable]:
         return self._set(upper_key=min(self._spec.upper_key or key, key))
 
     def _key(self, bound: PartialRow | Record) -> bytes:
-        row = bound if isinstance(bound, PartialRow) else BoundRow(self.table.info.client_schema, bound)
+        row = bound if isinstance(bound, PartialRow) else \
+            BoundRow(self.table.info.client_schema, bound, self.table._bound_leniency)
         try:
             return encoded_key_of(row)
         except InvalidArgument as error:

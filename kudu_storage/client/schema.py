@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotSupported, KuduStorageError
 from kudu_storage.schema import builder as built
+from kudu_storage.schema import row_values
 from kudu_storage.schema.column_view import ColumnTypeAttributes, ColumnView
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
@@ -40,7 +41,6 @@ from kudu_storage.schema.user_types import (
 )
 
 string_, double_ = string, double
-is_strict = False           # set by install_as_kudu()
 INT8, INT16, INT32, INT64, STRING, BOOL, FLOAT, DOUBLE, BINARY, UNIXTIME_MICROS, DECIMAL, VARCHAR, DATE = range(13)
 _DECIMAL_DIGITS_MAX, _VARCHAR_CHARACTERS_MAX = 38, 65535
 
@@ -231,14 +231,14 @@ class SchemaBuilder(built.SchemaBuilder):
         """
         unique = self._keys_unique if self._keys is not None else all(spec._unique for spec in self._columns)
         refusal = self._refusal()
-        if refusal is not None and (is_strict or not unique):
+        if refusal is not None and (row_values.is_installed_as_kudu or not unique):
             raise refusal
         try:
             schema = super().build()
         except InvalidArgument as error:
             if isinstance(refusal, InvalidArgument):
                 raise refusal from error
-            if not is_strict:
+            if not row_values.is_installed_as_kudu:
                 raise
             schema = self._described(_invalid(error.detail, advice=error.advice))
         else:

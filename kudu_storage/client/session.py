@@ -7,9 +7,9 @@
  G1  Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
      discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
  G2  At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
- G3  Operations applied in the background mode are also written when the client is closed or the process exits. The
-     number of operations that were buffered and never flushed is logged when the process exits or the session is
-     dropped, and so are errors that no call reported.
+ G3  Buffered operations are written when the client is closed, the session is dropped or the process exits, but not
+     those of a manual session that an exception has left. A failure that no call has raised fails the client's
+     close(), or else the exit.
  G4  A table's batches are written one after the other, so operations on a row keep their order. (Kudu's clients promise
      that only within one batch.) In the mode `sync`, that holds for the calls of each thread.
  G5  flush() returns when all earlier operations have their outcomes, whichever thread applied or sent them.
@@ -17,8 +17,8 @@
  G7  A signal handler may call a session that its thread is already in. The lock is taken only within `uninterrupted`,
      `not_reentered` or on the event loop, and a batch that was taken is completed by the loop, not by a caller that the
      handler may have suspended.
- G8  An atomic session sends a flush as one request, or not at all. Closing the client does not flush it, because its
-     batch may be unfinished.
+ G8  An atomic session sends a flush as one request, or not at all. Only its own flush() or close() sends it, because
+     its batch may be unfinished.
 Threads may share a session.
 """
 from __future__ import annotations
@@ -41,6 +41,7 @@ from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
+    CalledWithin,
     ClusterError,
     ConditionFailed,
     InvalidArgument,
@@ -50,7 +51,7 @@ from kudu_storage.errors import (
     RowErrors,
 )
 from kudu_storage.process.forks import process_lock
-from kudu_storage.process.process_end import at_process_end
+from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit, is_clean_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
@@ -153,8 +154,8 @@ class Session:
     In the flush mode "manual", operations are buffered until flush(). In "sync", apply() writes each operation before
     it returns. In "background", the session flushes by itself as the buffer fills or time passes.
 
-    When the program or a `multiprocessing` worker exits, a background session is flushed and its errors are logged.
-    A manual session only logs the number of its unsent operations.
+    A session that is not atomic is flushed when it is garbage-collected, and when the program or a `multiprocessing`
+    worker exits. If an exception ends the program, a manual session only logs the number of its unsent operations.
     """
 
     def __init__(self, client: Client, flush_mode: str | int = "manual", timeout_ms: int = 5000, *,
@@ -169,7 +170,9 @@ class Session:
         self._watermark = 0.5
         self._interval_s = 1.0
         self._buffers_max = 2
+        self._is_abandoned = False                      # by an exception, after its last operation
         _sessions.add(self)
+        _kept[id(self)] = client
 
     def _begin_anew(self) -> None:
         self._lock = threading.RLock()
@@ -269,7 +272,7 @@ class Session:
             with not_reentered, self._lock:
                 if self._mode == "manual":
                     self._gathering.add(op, self._buffer_bytes)
-                    op.is_applied = True
+                    op.is_applied, self._is_abandoned = True, False
                     return
                 if not self._buffers_max or len(self._sent) < self._buffers_max:
                     self._gathering.add(op)
@@ -318,45 +321,65 @@ class Session:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
         """Flush, unless the block was left by an exception: then what was not sent stays unwritten, and is logged."""
-        if kind is None:
+        if kind is None or is_clean_exit(error):
             self.close()
         else:
-            self.end()
+            self.abandon()
+            self._drop_unsent()
 
-    def drain(self, *, also_manual: bool) -> None:
-        """Flush for a client that is being closed. Raises KuduBadStatus for errors that no call has reported."""
-        if self._pid != os.getpid():
-            return
-        errors: list[KuduError] = []
-        also_manual = also_manual and not self._is_atomic       # An atomic batch may be unfinished (G8).
-        if (self._gathering or self._sent) and (also_manual or self._mode == "background"):
+    def _write_unobserved(self) -> None:
+        """Flush unless the batch may be unfinished (G3, G8), and leave the errors to a later call."""
+        if self._pid == os.getpid() and (self._gathering or self._sent) \
+                and (self._mode == "background" or not (self._is_atomic or self._is_abandoned)):
             errors = self._client._run_direct(_Flush(self))
-        if self._errors:        # Otherwise get_pending_errors() has reported them.
-            self._raise_unraised(errors)
+            with uninterrupted, self._lock:
+                self._unraised.add(errors)
 
-    def drain_background(self) -> None:
-        """Like drain(), but log errors instead of raising them. A manual session sends nothing by itself."""
+    def drain(self) -> None:
+        """Flush for a client that is being closed. Raises KuduBadStatus for errors that no call has reported."""
+        self._write_unobserved()
+        if _kept.get(id(self)) is self:
+            del _kept[id(self)]
+        if self._pid == os.getpid() and self._errors:       # Otherwise get_pending_errors() has reported them.
+            self._raise_unraised([])
+
+    def abandon(self) -> None:
+        """Like drain(), after an exception: a manual session sends nothing, and errors are logged."""
+        self._is_abandoned = True
+        self._drain_and_log()
+
+    def _drain_and_log(self) -> bool:
         try:
-            self.drain(also_manual=False)
+            self.drain()
         except KuduStorageError as error:
             _log.error("%s", error)
+            return False
+        return True
 
-    def end(self) -> None:
-        """Finish the session when the process exits or the session is dropped (G3)."""
-        if self._pid != os.getpid():
-            return
-        self.drain_background()
-        count = len(self._gathering)
-        self._gathering = Gathering()
-        if count:
+    def _drop_unsent(self) -> None:
+        if self._pid == os.getpid() and (count := self.discard()):
             _log.warning("%d operations of a session were never flushed, and are not written", count)
 
     @finalizer
     def __del__(self) -> None:
-        if hasattr(self, "_pid") and (self._gathering or self._unraised.count) and not sys.is_finalizing():
-            self.end()
+        if not hasattr(self, "_is_abandoned") or sys.is_finalizing():
+            return
+        try:
+            self._write_unobserved()
+            self._drop_unsent()
+        except CalledWithin:        # The garbage collector is running within the client's event loop.
+            with uninterrupted, self._lock:
+                self._send()
+        if self._pid == os.getpid() and (self._sent or (self._errors and self._unraised.count)):
+            _kept[id(self)] = self
+            _sessions.add(self)
+            self._client._sessions.add(self)
+            for error in self._errors[:1]:
+                _log.error("a session was garbage collected with errors, which closing its client raises: %r", error)
+        else:
+            _kept.pop(id(self), None)
 
     def has_pending_operations(self) -> bool:
         """Return whether any operations are buffered or in flight."""
@@ -546,16 +569,22 @@ if TYPE_CHECKING:
     _conforms: type[SessionProtocol] = Session
 
 _sessions: WeakMembers[Session] = WeakMembers()
+# By each session's id(): its client, which a garbage cycle would otherwise close first, or itself once it was dropped.
+_kept: dict[int, object] = {}
 
 
 def _drain_sessions() -> None:
     for session in _sessions:
-        session.drain_background()
+        session._is_abandoned |= ends_by_exception()
+        session._write_unobserved()
 
 
 def _end_sessions() -> None:
     for session in _sessions:
-        session.end()
+        session._is_abandoned |= ends_by_exception()
+        if not session._drain_and_log() and not ends_by_exception():
+            fail_exit()
+        session._drop_unsent()
 
 
 at_process_end(flush=_drain_sessions, end=_end_sessions)

@@ -25,15 +25,12 @@ class ClientSettings:
     encryption_policy: int
     trusted_certificates: tuple[str | bytes, ...]
     has_jwt: bool
-    strict_values: bool = False
+    strict_values: bool | None = None
     tls: Tls | None = None
 
-    def __getattr__(self, name: str) -> bool | None:
-        if name == "strict_values":     # The pickles of releases before 0.6 lack it.
-            return False
-        if name == "tls":               # Those of releases before 0.7 lack it.
-            return None
-        raise AttributeError(name)
+    def __getattr__(self, name: str) -> None:
+        if name not in ("strict_values", "tls"):        # The pickles of earlier releases lack these.
+            raise AttributeError(name)
 
     def shared_client(self) -> Client:
         """Return a client with these settings, the same one while it is in use. Raises KuduBadStatus."""

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from kudu_storage.client.arrow_writes import write_frame
@@ -15,8 +16,9 @@ from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
-from kudu_storage.schema.partial_row import Record, UntruncatedRow
+from kudu_storage.schema.partial_row import Record
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.row_values import Leniency
 from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.methods import BlockingTable, with_defaults
@@ -49,10 +51,10 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     Each `timeout` is 30 seconds by default. A failure of the cluster raises ClusterError.
     """
 
-    _row_class = UntruncatedRow
+    client: Client
 
     def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info, client.settings.strict_values)
+        super().__init__(info)
         self.client = client
 
     @property
@@ -72,6 +74,10 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     def new_session(self, flush_mode: str = "manual") -> Session:
         """Create a session of the table's client. Client.new_session() has further settings."""
         return self.client.new_session(flush_mode)
+
+    @cached_property
+    def _session_leniency(self) -> Leniency:
+        return Leniency.of_sessions(self.client.settings.strict_values)
 
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)

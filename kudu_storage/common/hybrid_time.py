@@ -50,7 +50,8 @@ def hybrid_time_of(at: int | datetime) -> int:
                             advice="a hybrid time, or a datetime with a time zone")
         return operator.index(at)
     if at.utcoffset() is None:
-        raise InvalidArgument(f"{at!r} has no time zone")
+        raise InvalidArgument(f"{at!r} has no time zone",
+                              advice="value.replace(tzinfo=UTC) for UTC, or value.astimezone() for local time")
     return from_micros((at - _EPOCH) // timedelta(microseconds=1))
 
 

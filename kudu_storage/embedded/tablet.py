@@ -56,6 +56,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.process.forks import PerProcess, notice_fork
+from kudu_storage.process.process_end import is_clean_exit
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.alterer import SchemaAlterer, planned
 from kudu_storage.schema.class_schema import ClassSchema
@@ -349,7 +350,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
                  trace: TracebackType | None) -> None:
-        self._backend.close(None if kind is None else kind.__name__)
+        self._backend.close(None if kind is None or is_clean_exit(error) else kind.__name__)
 
     @finalizer
     def __del__(self) -> None:

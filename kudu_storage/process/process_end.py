@@ -9,6 +9,7 @@ X3  A forked worker of `multiprocessing` runs its own `atexit` functions, and no
     threads; both are flushed at its last signal.
 X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
     because they may use objects that are newer than themselves.
+X5  A process whose sessions could not be written exits with 120, as Python does if it cannot flush its own streams.
 """
 from __future__ import annotations
 
@@ -18,13 +19,14 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Any, ClassVar, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from kudu_storage.process.forks import after_fork_in_child
 
 _flushes: list[Callable[[], None]] = []
 _endings: list[Callable[[], None]] = []
 _worker_flushes: list[Callable[[], None]] = []
+_FLUSH_FAILED: Final = 120
 
 
 def at_process_end(*, flush: Callable[[], None], end: Callable[[], None]) -> None:
@@ -42,6 +44,40 @@ def main_has_ended() -> bool:
     """Whether the main thread has exited, or is joining executor threads at shutdown."""
     executors: Any = sys.modules.get("concurrent.futures.thread")
     return not threading.main_thread().is_alive() or bool(getattr(executors, "_shutdown", False))
+
+
+def is_clean_exit(error: BaseException | None) -> bool:
+    """Whether the exception is that of `sys.exit(0)`, after which sessions are flushed as if there were none."""
+    return isinstance(error, SystemExit) and error.code in (None, 0)
+
+
+def ends_by_exception() -> bool:
+    """Whether an uncaught exception is ending the program. An interactive interpreter goes on after one."""
+    return hasattr(sys, "last_exc") and not hasattr(sys, "ps1")
+
+
+def fail_exit() -> None:
+    """Let the process exit with an error (X5)."""
+    _FailingStderr.pid = os.getpid()
+
+
+class _FailingStderr:
+    """Fails the interpreter's last flush. Unlike `os._exit()`, that lets it close the program's own files."""
+
+    pid: ClassVar[int | None] = None        # of the process that is to fail; a forked child is another
+    closed = False
+
+    def __init__(self) -> None:
+        self._stream = sys.stderr
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    def flush(self) -> None:
+        if sys.is_finalizing():
+            sys.stderr = self._stream
+            raise OSError("the operations of a session were not written")
+        self._stream.flush()
 
 
 class Finalizer:
@@ -94,6 +130,8 @@ def _end_process(_: object) -> None:
     _call_each(_endings)
     newest_first = list(_finalizers)[::-1]
     _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
+    if _FailingStderr.pid == os.getpid():
+        sys.stderr = _FailingStderr()
 
 
 def _end_after_late_import(dropped: object) -> None:
@@ -120,7 +158,8 @@ class _WorkerExit:
             while frame.f_back and frame.f_globals.get("__package__") != "multiprocessing":
                 frame = frame.f_back
             if (frame.f_globals.get("__name__"), frame.f_code.co_name) in self._CALLERS:
-                _call_each([*_endings, *_worker_flushes])
+                _end_worker()
+                status = status or (_FLUSH_FAILED if _FailingStderr.pid == os.getpid() else 0)
         finally:
             self._exit(status)
 
@@ -139,15 +178,15 @@ def _watch_worker() -> None:
         os._exit = _WorkerExit()
 
 
-def _end_celery_child(**_: object) -> None:
-    _call_each([*_flushes, *_worker_flushes])
+def _end_worker(**_: object) -> None:
+    _call_each([*_endings, *_worker_flushes])
 
 
 def _watch_celery_child() -> None:
     """Connect in the child, and so after the receivers of the program, which may still write."""
     if (signals := sys.modules.get("celery.signals")) is not None:
-        signals.worker_process_shutdown.disconnect(_end_celery_child)
-        signals.worker_process_shutdown.connect(_end_celery_child, weak=False)
+        signals.worker_process_shutdown.disconnect(_end_worker)
+        signals.worker_process_shutdown.connect(_end_worker, weak=False)
 
 
 # The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).

@@ -8,9 +8,10 @@ from typing import Any, Final
 from kudu_storage.errors import RowFileError
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames, names_of
-from kudu_storage.row_files.options import ReadOptions, zone_named
+from kudu_storage.row_files.options import ReadOptions
 from kudu_storage.row_files.parquet_directory import ParquetDirectory, open_parquet
 from kudu_storage.row_files.source import FileSource
+from kudu_storage.row_files.zones import local_time
 from kudu_storage.schema.frames import is_nameless_index
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -56,7 +57,7 @@ class ArrowRowsFile:
         if column.type.name in ("DATE", "UNIXTIME_MICROS") and options.epoch and pyarrow.types.is_integer(field.type):
             counted = pyarrow.timestamp(options.epoch)
             return field.with_type(counted), lambda array: array.cast(pyarrow.int64()).cast(counted)
-        if column.type.name != "UNIXTIME_MICROS" or not zone_named(options.zone) \
+        if column.type.name != "UNIXTIME_MICROS" or not local_time(options.zone) \
                 or not pyarrow.types.is_timestamp(field.type) or field.type.tz:
             return field, lambda array: array
         from kudu_storage.row_files.arrow_times import LocalTimes

@@ -13,7 +13,7 @@ from pyarrow import compute
 
 from kudu_storage._native.row_files.cells import CYCLE_END_S, CYCLE_S
 from kudu_storage.errors import RowFileError
-from kudu_storage.row_files.causes import CAUSE_WORDS
+from kudu_storage.row_files.causes import CAUSE_WORDS, asks_for_zone
 from kudu_storage.row_files.zones import local_time
 
 _TICKS_PER_SECOND: Final = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
@@ -22,7 +22,7 @@ _TICKS_PER_SECOND: Final = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 class LocalTimes:
     """The timestamps without a time zone of one column of the file at `path`."""
 
-    def __init__(self, zone: str, path: str, column: str) -> None:
+    def __init__(self, zone: str | None, path: str, column: str) -> None:
         self._path, self._column = path, column
         self._intervals = local_time(zone)
         self._firsts_s = pyarrow.array([one.first_s for one in self._intervals], pyarrow.int64())
@@ -36,7 +36,7 @@ class LocalTimes:
         if (row := compute.index(self._is_unusual.take(places), True).as_py()) >= 0:
             kind = self._intervals[places[row].as_py()].kind
             raise RowFileError(f"{array[row].cast(pyarrow.string())} {CAUSE_WORDS[kind]}", path=self._path,
-                               column=self._column)
+                               column=self._column, **asks_for_zone(kind))
         return compute.subtract_checked(ticks, compute.multiply(self._offsets_s.take(places), per_second)) \
             .cast(array.type)
 

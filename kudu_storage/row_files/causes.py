@@ -10,6 +10,7 @@ from kudu_storage._native.row_files.csv_rows import ROW_BYTES_MAX
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.spellings import Spelling, epochs_of
+from kudu_storage.schema.plain_values import NO_ZONE
 from kudu_storage.schema.schema import ColumnSchema
 
 # Words, and what RowFileError takes beside them: an option with its choices, or an advice.
@@ -29,6 +30,7 @@ CAUSE_WORDS: Final[Mapping[str, str]] = {
     "short year": "has a year of two digits",
     "skipped": "does not exist in that time zone: the clocks were set forward",
     "twice": "occurs twice in that time zone: the clocks were set back",
+    "no zone": NO_ZONE,
     "escape": "has an invalid JSON escape sequence",
     "mark": "can be read in several ways",
     "order": "is not written in the order that the option dates says",
@@ -65,7 +67,12 @@ def _why(fault: str, spelling: Spelling, text: str) -> _Cause:
         return f"has more digits than the column can store (precision {column.precision}, scale {column.scale})", {}
     if fault == "long":
         return f"has more than {column.length} characters", {}
-    return CAUSE_WORDS[fault], {}
+    return CAUSE_WORDS[fault], asks_for_zone(fault)
+
+
+def asks_for_zone(fault: str) -> dict[str, Any]:
+    choices = Choice("UTC", "it is in UTC"), Choice("Europe/Berlin", "it is in that zone")
+    return _asks("zone", *choices) if fault == "no zone" else {}
 
 
 def _asks(option: str, *choices: Choice) -> dict[str, Any]:

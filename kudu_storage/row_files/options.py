@@ -36,7 +36,8 @@ class ReadOptions:
         dates: The order of day, month and year: "dmy", "mdy" or "ymd".
         century: The first year of the range that two-digit years fall in: 1950 means 1950 to 2049.
         zone: The time zone of timestamps that have none, such as "Europe/Berlin" or "+01:00". Local times that a
-            clock change skipped or repeated are rejected.
+            clock change skipped or repeated are rejected. It is required for such timestamps, unless
+            the machine is in UTC.
         epoch: The unit of numbers in timestamp and date columns, counted from 1970: "s", "ms", "us" or "ns". For a
             date, the number must fall on midnight UTC. Like `zone`, it also applies to Parquet and Arrow files.
         null: Words that mean NULL, in string columns too. Pass () if no word means NULL in string columns.
@@ -56,7 +57,7 @@ class ReadOptions:
     decimal: str | None = None
     dates: str | None = None
     century: int | None = None
-    zone: str = "UTC"
+    zone: str | None = None
     epoch: str | None = None
     null: Sequence[str] | None = None
     empty: str | None = None
@@ -86,7 +87,8 @@ class ReadOptions:
             _check_words(items(self.null, "the option null"))
         if isinstance(self.columns, str):
             raise WrongType("the option columns must be a mapping or a list of names, not a string")
-        zone_named(self.zone)
+        if self.zone is not None:
+            zone_named(self.zone)
         bounded(self.errors_max, "the number of errors", 0)
 
 

@@ -19,7 +19,8 @@ from kudu_storage.errors import DiskError, RowFileError
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.kinds import FileKind
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames
-from kudu_storage.schema.cell_rules import PYTHON_TYPES, fitting_value
+from kudu_storage.schema.cell_rules import PYTHON_TYPES
+from kudu_storage.schema.row_values import Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema
 
 _NULL_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
@@ -171,4 +172,4 @@ def _value_of(column: ColumnSchema, text: str) -> object:
         return _BOOLS[text.lower()]
     if kind in (int, float, Decimal):
         return kind(text)
-    return fitting_value(column, text)
+    return cell_value(column, text, Leniency.UTC)       # The column of the stream has no zone, so `zone` applies to it.

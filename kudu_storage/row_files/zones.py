@@ -14,6 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 from kudu_storage._native.row_files.cells import CYCLE_END_S, CYCLE_S
 from kudu_storage.row_files.options import zone_named
+from kudu_storage.schema.plain_values import is_local_time_utc
 
 _DAY_S: Final = 86_400
 # The start of 1840. The time zone database has no change before it.
@@ -29,12 +30,18 @@ class ZoneInterval(NamedTuple):
 
     first_s: int
     offset_s: int
-    kind: Literal["", "skipped", "twice"]
+    kind: Literal["", "skipped", "twice", "no zone"]
+
+
+def local_time(name: str | None) -> tuple[ZoneInterval, ...]:
+    """Return a zone's intervals, or none for UTC. Without a name, only a machine in UTC knows what a time means."""
+    if name is None:
+        return () if is_local_time_utc() else (ZoneInterval(_LONG_AGO, 0, "no zone"),)
+    return _intervals(name)
 
 
 @cache
-def local_time(name: str) -> tuple[ZoneInterval, ...]:
-    """Return a zone's intervals, or none for UTC. Raises InvalidArgument for an unknown zone."""
+def _intervals(name: str) -> tuple[ZoneInterval, ...]:
     zone = zone_named(name)
     if isinstance(zone, int):
         return (ZoneInterval(_LONG_AGO, zone, ""),) if zone else ()

@@ -75,7 +75,8 @@ def _in_microseconds(value: Any) -> Any:
     if type(value).__name__ == "datetime64" and value.dtype.name.endswith("[ns]"):
         return value.astype("datetime64[us]").item()
     if type(value).__name__ == "TimestampScalar" and value.type.unit == "ns":
-        return datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=value.value // 1000)
+        epoch = datetime.datetime(1970, 1, 1, tzinfo=value.type.tz and datetime.UTC)
+        return epoch + datetime.timedelta(microseconds=value.value // 1000)
     return value if isinstance(value, datetime.datetime) else None
 
 

@@ -4,6 +4,7 @@ V1  A value is converted without loss, or refused. Only FLOAT rounds, and it doe
 V2  A write stores no time outside the years 1 to 9999, and no bytes as text unless they are UTF-8.
 V3  Kudu and earlier releases do store such cells. Reads return them as integers and with surrogate escapes, and keys
     and conditions take those, so that the rows can be repaired.
+V4  A time without a zone is refused, unless the machine is in UTC. A date means its midnight in UTC.
 
 The native encoders of rows only shortcut values that need no rule. Frames, files and SQL meet in
 _native/rows/arrow_plans.pyx, which applies the same rules to entire columns.
@@ -22,7 +23,15 @@ from uuid import UUID
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, OutOfRange, WrongType
-from kudu_storage.schema.plain_values import LOSES_DIGITS, OUTSIDE_CALENDAR, in_utc, is_nan, plain_value_for
+from kudu_storage.schema.plain_values import (
+    LOSES_DIGITS,
+    NO_ZONE,
+    OUTSIDE_CALENDAR,
+    ZONE_ADVICE,
+    is_local_time_utc,
+    is_nan,
+    plain_value_for,
+)
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema
@@ -216,16 +225,30 @@ def _bytes(column: ColumnSchema, value: Any) -> bytes:
 def _time(column: ColumnSchema, value: Any) -> datetime.datetime | int:
     if isinstance(value, datetime.datetime):
         if value.utcoffset() is None:
-            return value.replace(tzinfo=datetime.UTC)
+            return with_zone(value)
         if datetime.MINYEAR < value.year < datetime.MAXYEAR:
             return value
         value = (value - EPOCH) // MICROSECOND
     elif isinstance(value, str):
-        return _time(column, time_of_text(value))
+        time = time_of_text(value)
+        if time.tzinfo is None and not is_local_time_utc() and _has_time_of_day(value):
+            raise ValueError(f"{NO_ZONE}; try: Z at its end for UTC, or an offset such as +02:00")
+        return _time(column, time.replace(tzinfo=time.tzinfo or datetime.UTC))
     elif isinstance(value, datetime.date):
         return datetime.datetime(value.year, value.month, value.day, tzinfo=datetime.UTC)
     micros = _count(column, value)
     return EPOCH + micros * MICROSECOND if micros in MICROS else micros
+
+
+def with_zone(time: datetime.datetime) -> datetime.datetime:
+    """Return a time that has no zone in UTC, or raise ValueError (V4). The least and the greatest time have no zone."""
+    if not is_local_time_utc() and datetime.datetime.min < time < datetime.datetime.max:
+        raise ValueError(f"{NO_ZONE}; try: {ZONE_ADVICE}")
+    return time.replace(tzinfo=datetime.UTC)
+
+
+def _has_time_of_day(text: str) -> bool:
+    return len(text) > len("2026-03-14")
 
 
 def _day(column: ColumnSchema, value: Any) -> datetime.date | int:
@@ -251,14 +274,14 @@ def _count(column: ColumnSchema, value: Any) -> int:
 
 
 def time_of_text(text: str) -> datetime.datetime:
-    """Parse an ISO 8601 date or time. The default zone is UTC, and a date means midnight. Raises ValueError."""
+    """Parse an ISO 8601 date or time. A date means midnight. Raises ValueError."""
     try:
         found = datetime.datetime.fromisoformat(text)
     except ValueError:
         raise ValueError("is not a date or time in ISO 8601, such as 2026-03-14 or 2026-03-14T09:30:00Z") from None
     if _BELOW_MICROSECONDS.search(text):
         raise ValueError(f"{LOSES_DIGITS}: times have microseconds")
-    return in_utc(found)
+    return found
 
 
 # For each column type: the Python type that reads return, and the rule for a value of Python's own types.

@@ -38,6 +38,8 @@ def stored_value(field: Field, value: Any, owner: Any = None) -> Any:
     `owner` is the object that has it. In any tuple, a value that a column can hold need not match the annotation.
     """
     kind, is_lenient = field.type, isinstance(owner, tuple)
+    if isinstance(value, datetime.datetime) and value.tzinfo is None and kind.is_naive:
+        return value.replace(tzinfo=datetime.UTC)
     if value is None or (is_lenient and isinstance(value, COLUMN_VALUES)):
         return value
     try:

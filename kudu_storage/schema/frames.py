@@ -17,7 +17,7 @@ from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.schema.cell_rules import storable_value
-from kudu_storage.schema.plain_values import is_nan
+from kudu_storage.schema.plain_values import is_local_time_utc, is_nan
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
@@ -152,6 +152,9 @@ def _is_unchanged(types: Any, cells: Any, objects: Any) -> bool:
         return not types.is_nested(cells.type)
     if cells.null_count:
         objects = objects[cells.is_valid().to_numpy(zero_copy_only=False)]
+    if getattr(cells.type, "tz", None) and not is_local_time_utc() \
+            and None in map(getattr, objects, repeat("tzinfo"), repeat(None)):      # pyarrow takes it for UTC.
+        return False
     kinds = set(map(type, objects))
     if kinds - {datetime.datetime} and all(issubclass(kind, datetime.datetime) for kind in kinds):
         years = set(map(getattr, objects, repeat("year")))      # pyarrow moves a distant Timestamp to about 1970.

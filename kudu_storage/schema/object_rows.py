@@ -19,7 +19,6 @@ from kudu_storage.schema.round_trips import (
     check_cells,
     check_round_trip,
     check_unchanged_default,
-    warn_of_local_times,
 )
 
 if TYPE_CHECKING:
@@ -95,7 +94,6 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
             _check(record, schema, values, written)
         except MISFITS:
             raise error from error.__cause__
-    warn_of_local_times(written)
     if CLASSES_WITH_JSON:
         _add_other_fields(record, schema, values, written)
     return values

@@ -8,11 +8,13 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.bounds import key_cell_above, least_key_cell
 from kudu_storage.schema.cell_text import debug_text, type_name
-from kudu_storage.schema.plain_values import is_nan, pandas_row, warn_of_nan
+from kudu_storage.schema.origins import Changes
+from kudu_storage.schema.plain_values import check_nan, is_nan, pandas_row
 from kudu_storage.schema.raw_cells import any_cell_of, cell_of
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import check_positions, row_by_name
-from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
+from kudu_storage.schema.row_values import UNSET, cell_value
+from kudu_storage.schema.row_values import Leniency as Leniency
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -39,10 +41,11 @@ def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:
 class PartialRow:
     """A row of which only some columns are set, by name or by position, as in kudu-python."""
 
-    __slots__ = ("schema", "values")
-    _leniency = Leniency.TRUNCATED
+    __slots__ = ("_leniency", "schema", "values")
 
-    def __init__(self, schema: Schema, record: Record = None, _kind: RowOp | None = None) -> None:
+    def __init__(self, schema: Schema, record: Record = None, _kind: RowOp | None = None,
+                 _leniency: Leniency | None = None) -> None:
+        self._leniency = Leniency.of_sessions(None) if _leniency is None else _leniency
         self.schema = schema
         """The schema whose columns the row has."""
         self.values: list[Any] = [UNSET] * len(schema)
@@ -55,13 +58,13 @@ class PartialRow:
 
     def _set_columns(self, record: Record, kind: RowOp | None) -> None:
         """`kind` is that of the operation which the row is for."""
-        is_dict = type(record) is dict
-        if type(record) is not tuple and not is_dict:
+        is_dict = isinstance(record, dict) and type(record) is not Changes
+        if type(record) not in (tuple, dict):
             record = _by_name(record, self.schema, kind)
         if isinstance(record, Mapping):
             for key, value in record.items():
-                if is_dict and type(value) is float and value != value:
-                    warn_of_nan(self.schema, key, value)
+                if is_dict and type(value) is float and value != value and self._leniency < Leniency.TRUNCATED:
+                    check_nan(self.schema, key, value)
                 self[key] = value
         elif isinstance(record, Sequence) and not isinstance(record, str | bytes):
             for position, value in enumerate(record):
@@ -114,9 +117,9 @@ class BoundRow(PartialRow):
 
     __slots__ = ("_cells_above",)
 
-    def __init__(self, schema: Schema, record: Record = None) -> None:
+    def __init__(self, schema: Schema, record: Record = None, leniency: Leniency = Leniency.SAME_VALUE) -> None:
         self._cells_above: dict[int, bytes] = {}        # of such values, by position
-        super().__init__(schema, record)
+        super().__init__(schema, record, None, leniency)
 
     def set_loc(self, i: int, value: Any) -> None:
         """Set the column at position `i`. Raises IndexError if there is no such column."""
@@ -124,7 +127,7 @@ class BoundRow(PartialRow):
             super().set_loc(i, value)
             return
         try:
-            self.values[i] = cell_value(self.schema.columns[i], value, Leniency.SAME_VALUE)
+            self.values[i] = cell_value(self.schema.columns[i], value, self._leniency)
             self._cells_above.pop(i, None)
         except InvalidArgument:
             if (above := key_cell_above(self.schema.columns[i], value)) is None:
@@ -140,24 +143,3 @@ class BoundRow(PartialRow):
 
     def _text_of(self, i: int) -> str:
         return repr(self.values[i]) if i in self._cells_above else super()._text_of(i)
-
-
-class UntruncatedRow(PartialRow):
-    """A row that refuses the values that kudu-python truncates."""
-
-    __slots__ = ()
-    _leniency = Leniency.ROUNDED
-
-
-class UnroundedRow(PartialRow):
-    """A row that also refuses the values that kudu-python rounds."""
-
-    __slots__ = ()
-    _leniency = Leniency.SAME_VALUE
-
-
-class StrictRow(PartialRow):
-    """A row that takes exactly the values that a tablet takes."""
-
-    __slots__ = ()
-    _leniency = Leniency.NONE

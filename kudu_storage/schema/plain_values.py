@@ -7,23 +7,32 @@ from __future__ import annotations
 import datetime
 import math
 import sys
+import time
 from array import array
+from collections.abc import Iterable
 from decimal import Decimal
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage.common.caller_warnings import warn_caller
+from kudu_storage.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from kudu_storage.schema.schema import ColumnSchema, Schema
 
 LOSES_DIGITS: Final = "would lose digits"
 OUTSIDE_CALENDAR: Final = "is outside the years 1 to 9999"
+NO_ZONE: Final = "has no time zone, so it may mean UTC or this machine's local time"
+ZONE_ADVICE: Final = "value.replace(tzinfo=UTC) for UTC, or value.astimezone() for local time"
 _PLAIN: Final = frozenset({int, float, bool, str, bytes, datetime.datetime, datetime.date, Decimal})
 
 
 def is_nan(value: Any) -> bool:
     return isinstance(value, float) and value != value
+
+
+def is_local_time_utc() -> bool:
+    """Whether the machine's clocks show UTC all year, so that a time without a zone has only one meaning."""
+    return not (time.timezone or time.altzone)
 
 
 def is_missing(value: Any) -> bool:
@@ -48,13 +57,13 @@ def plain_value(value: Any) -> Any:
     if library == "pandas":
         if kind.__name__ in ("NAType", "NaTType"):
             return None
-        return in_utc(value) if isinstance(value, datetime.datetime) else value
+        return _of_timestamp(value) if isinstance(value, datetime.datetime) else value
     if library == "pyarrow" and hasattr(value, "as_py"):
         try:
             found = value.as_py()
         except OverflowError:
             raise ValueError(OUTSIDE_CALENDAR) from None
-        return in_utc(found) if isinstance(found, datetime.datetime) else plain_value(found)
+        return _of_timestamp(found) if isinstance(found, datetime.datetime) else plain_value(found)
     return value
 
 
@@ -91,13 +100,18 @@ def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
     return {key: None if is_nan(value) and key not in keeps_nan else value for key, value in values.items()}
 
 
-def warn_of_nan(schema: Schema, name: Any, nan: float) -> None:
-    """Warn of a dict's NaN that may come from `frame.to_dict("records")`, where it is missing. `math.nan` is meant."""
+def check_nan(schema: Schema, name: Any, nan: float) -> None:
+    """Refuse a dict's NaN that may come from `frame.to_dict("records")`. `math.nan`, which reads return, never does."""
     if nan is math.nan or "pandas" not in sys.modules or (position := schema.find(name)) is None:
         return
     if (column := schema.columns[position]).nullable and column.type.name in ("FLOAT", "DOUBLE"):
-        warn_caller(f"column {name!r} ({column.type.name}): a dict's NaN is stored as NaN, but that of a pandas frame "
-                    "as NULL; try: upsert_arrow(frame) or None for NULL, or math.nan for NaN")
+        raise InvalidArgument(f"column {name!r} ({column.type.name}): this NaN may be a number, or a missing value of "
+                              "pandas", advice="None or upsert_arrow(frame) for NULL, or math.nan for NaN")
+
+
+def as_read(values: Iterable[Any]) -> list[Any]:
+    """Return the values of a row that has come through a pickle with `math.nan` for NaN, as a read returns them."""
+    return [value if value == value else math.nan for value in values]
 
 
 def _of_numpy(value: Any, name: str) -> Any:
@@ -129,12 +143,10 @@ def _of_datetime64(value: Any) -> Any:
         raise ValueError(f"{LOSES_DIGITS}: times have microseconds" if is_fine else OUTSIDE_CALENDAR)
     if not isinstance(found := micros.item(), datetime.datetime):
         raise ValueError(OUTSIDE_CALENDAR)
-    return in_utc(found)
+    return found
 
 
-def in_utc(value: Any) -> datetime.datetime:
-    """Convert a library's time value to a datetime. Without a time zone it is in UTC, as in Arrow."""
+def _of_timestamp(value: Any) -> datetime.datetime:
     if getattr(value, "nanosecond", 0):
         raise ValueError(f"{LOSES_DIGITS}: times have microseconds")
-    plain: datetime.datetime = value.to_pydatetime() if hasattr(value, "to_pydatetime") else value
-    return plain.replace(tzinfo=datetime.UTC) if plain.tzinfo is None else plain
+    return value.to_pydatetime() if hasattr(value, "to_pydatetime") else value      # type: ignore[no-any-return]

@@ -3,23 +3,21 @@
  N1  The fields of a dataclass or a pydantic model are always matched by name.
  N2  So are those of a sequence with names, such as a named tuple or a Row, if each names a column. If none does, they
      are matched by position.
- N3  If only some do, they are matched by position with a warning, unless that would put one of them into another column
-     than the one it names. Then the record is refused.
+ N3  If only some do, the record is refused.
  N4  A key is taken from any record that names all key columns. Otherwise N2 and N3 apply to the key columns.
 """
 from __future__ import annotations
 
 import datetime
-import time
 from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
 from functools import cache
 from types import NoneType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
-from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import is_new_model, origin_of
+from kudu_storage.schema.plain_values import is_local_time_utc
 
 if TYPE_CHECKING:
     from kudu_storage.schema.row_codec import RowOp
@@ -114,16 +112,11 @@ def key_by_name(key: Any, schema: Schema) -> Any:
 
 
 def check_positions(record: Any, schema: Schema, columns: list[str]) -> None:
-    """Warn of or refuse a sequence that is to be matched with these columns by position, as N3 says."""
-    names = _names_of(record)
-    if set(names).isdisjoint(schema.names):
-        return
-    problem = (f"the fields of {type(record).__name__} ({', '.join(names)}) differ from the columns "
-               f"({', '.join(columns)})")
-    if any(name in columns and columns.index(name) != position for position, name in enumerate(names)):
-        raise InvalidArgument(f"{problem}, and come in another order",
+    """Refuse a sequence that would be matched with these columns by position, although it names some (N3)."""
+    if not set(names := _names_of(record)).isdisjoint(schema.names):
+        raise InvalidArgument(f"the fields of {type(record).__name__} ({', '.join(names)}) differ from the columns "
+                              f"({', '.join(columns)})",
                               advice="the columns' names, or tuple(record) to match them by position")
-    warn_caller(f"{problem}, so they are matched by position; pass tuple(record) if that is intended")
 
 
 def _names_of(record: Any) -> Sequence[str]:
@@ -143,8 +136,8 @@ def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str
 
 
 def _needs_annotations(record: tuple[Any, ...]) -> bool:
-    """Whether a named tuple has a value that is converted, or one that is warned of unless it is declared naive."""
-    return not _SCALARS.issuperset(map(type, record)) or (bool(time.timezone or time.altzone) and any(
+    """Whether a named tuple has a value that is converted, or one that is refused unless it is declared naive."""
+    return not _SCALARS.issuperset(map(type, record)) or (not is_local_time_utc() and any(
         type(value) is datetime.datetime and value.tzinfo is None for value in record))
 
 

@@ -6,14 +6,12 @@ that, so a write tries it. One row that a model rejects would otherwise fail eve
 from __future__ import annotations
 
 import datetime
-import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
-from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.cell_rules import NOT_UTF8, PYTHON_TYPES, fitting_value, refusal
 from kudu_storage.schema.field_types import Field, FieldType, field_infos, fields_of, is_validated
@@ -29,11 +27,11 @@ _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
 
 
 def check_cells(values: Mapping[str, Any], schema: Schema) -> None:
-    """Refuse the values of an object that other rows store with a warning, because earlier releases did."""
+    """Refuse the values of an object that a cluster's session would convert, or that are stored with a warning."""
     for column in schema.columns:
         if (value := values.get(column.name)) is None:
             continue
-        if column.length or type(value) is not PYTHON_TYPES[column.type.name]:
+        if column.length or type(value) is not PYTHON_TYPES[column.type.name] or not getattr(value, "tzinfo", True):
             value = fitting_value(column, value)
         if type(value) is str and not value.isascii():
             try:
@@ -57,15 +55,6 @@ def check_unchanged_default(model: Any, field: Field) -> None:
         raise InvalidArgument(f"field {field.name!r} of this {type(model).__name__} was never assigned, but differs "
                               "from the result of its default_factory",
                               advice="assign the field to write it, or update with a model or a dict that lacks it")
-
-
-def warn_of_local_times(written: Written) -> None:
-    """Warn of a time such as that of `datetime.now()`, which would be read as another instant."""
-    for field, column, value in written:
-        if isinstance(value, datetime.datetime) and value.tzinfo is None and (time.timezone or time.altzone) \
-                and column.type.name == "UNIXTIME_MICROS" and not field.type.is_naive:
-            warn_caller(f"field {field.name!r} has a time without a zone, which is stored and read as UTC, but this "
-                        "machine is in another zone; use datetime.now(UTC), or annotate the field as NaiveDatetime")
 
 
 def check_round_trip(record: Any, written: Written) -> None:

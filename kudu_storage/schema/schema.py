@@ -207,9 +207,9 @@ class Schema:
 
     def new_row(self, record: Record = None) -> PartialRow:
         """Return a partial row of this schema, for use as a scan bound or a range partition bound."""
-        from kudu_storage.schema.partial_row import BoundRow
+        from kudu_storage.schema.partial_row import BoundRow, Leniency
 
-        return BoundRow(self, record)
+        return BoundRow(self, record, Leniency.of_bounds(None))
 
     @staticmethod
     def get_auto_incrementing_column_name() -> str:

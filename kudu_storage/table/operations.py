@@ -12,7 +12,7 @@ from kudu_storage._native.rows.request import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Changes
-from kudu_storage.schema.plain_values import pandas_row, warn_of_nan
+from kudu_storage.schema.plain_values import check_nan, pandas_row
 from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import prepared, row_by_name
 from kudu_storage.schema.row_codec import RowOp
@@ -43,11 +43,11 @@ class WriteOperation:
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
             self.values: list[Any] = list(record)
             return
-        if type(record) is dict:
+        if isinstance(record, dict) and type(record) is not Changes:
             values = self.values = [UNSET] * len(schema.columns)
             for name, value in record.items():
                 if type(value) is float and value != value:
-                    warn_of_nan(schema, name, value)
+                    check_nan(schema, name, value)
                 position = schema.find(name)
                 values[self._position(name) if position is None else position] = value
             return
@@ -141,7 +141,7 @@ def detached(argument: Any) -> Any:
 def _operation(kind: int, schema: Schema, cells: dict[str, Any],
                expect: dict[str, Any] | None = None) -> WriteOperation:
     """Recreate an operation when it is unpickled or copied."""
-    return WriteOperation(RowOp(kind), _shared(schema), cells, expect)
+    return WriteOperation(RowOp(kind), _shared(schema), frozendict(cells), expect)     # Its NaNs were checked.
 
 
 @lru_cache(maxsize=16)

@@ -12,6 +12,7 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
+from kudu_storage.schema.plain_values import as_read
 from kudu_storage.schema.schema import Schema
 
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
@@ -99,7 +100,7 @@ def row_type_of(columns: tuple[str, ...], source: Source | None) -> type[Row]:
 
 def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     """Recreate a row when it is unpickled or copied."""
-    return row_type_of(columns, None)(values)
+    return row_type_of(columns, None)(as_read(values))
 
 
 @unlisted("blocks")

@@ -1,6 +1,7 @@
 """A few seeds of the comparison with real Kudu, and tests of the comparison itself."""
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -39,7 +40,7 @@ def test_a_difference_is_found_and_shortened(comparison: Comparison) -> None:
     columns = [{"name": "k", "type_": "int8", "nullable": False}, {"name": "v", "type_": "double"}]
     opening = [Request("create", {"name": "a", "columns": columns, "key_count": 1}),
                Request("open", {"name": "a", "label": "t"})]
-    nan, scan = {"k": 2, "v": float("nan")}, Request("scan", {"table": "t", "predicates": [("v", "eq", 1.0)]})
+    nan, scan = {"k": 2, "v": math.nan}, Request("scan", {"table": "t", "predicates": [("v", "eq", 1.0)]})
     difference = comparison.replay([*opening, write({"k": 0}), Request("contents", {}), write({"k": 1}, nan), scan])
     assert (difference.real, difference.ours) == (["(2, nan)"], [])
     assert comparison.shrink(difference, budget_s=600).requests == [*opening, write(nan), scan]

@@ -256,32 +256,25 @@ async def test_mistakes_are_rejected_with_advice(table):
         await table.get(1, timeout="5m")
 
 
-def meets_a_fraction(table):
-    return pytest.warns(UserWarning, match="strict_values") if isinstance(table.target, aio.Table) \
-        else pytest.raises(InvalidArgument, match="not an integer")
-
-
 @on_every_table
-async def test_only_the_asyncio_client_truncates_a_fraction_and_warns(table):
+async def test_a_fraction_fits_no_integer(table):
     await table.insert_many(rows := [(3.0, "three", None), (4, "four", None), (5, "five", None)])
     for write, argument in (table.update, {"id": 3, "n": 1.5}), (table.upsert, (4.9, "other")), (table.delete, 5.9):
-        with meets_a_fraction(table):
+        with pytest.raises(InvalidArgument, match="not an integer"):
             await write(argument)
-    assert await table.rows() == ([(3, "three", 1), (4, "other", None)] if isinstance(table.target, aio.Table)
-                                  else rows)
+    assert await table.rows() == rows
 
 
 @on_every_table(with_kudu=False)
 async def test_increments_and_batches_treat_a_fraction_in_a_key_as_other_writes_do(table):
     await table.insert_many([(3, "three", 0), (4, "four", 0)])
     await table.increment(3, {"n": 1})
-    with meets_a_fraction(table):
+    with pytest.raises(InvalidArgument, match="not an integer"):
         await table.increment(3.9, {"n": 1})
-    with meets_a_fraction(table):
+    with pytest.raises(InvalidArgument, match="not an integer"):
         async with table.atomic_batch() as batch:
             batch.delete((4.9,))
-    assert await table.rows() == ([(3, "three", 2)] if isinstance(table.target, aio.Table)
-                                  else [(3, "three", 1), (4, "four", 0)])
+    assert await table.rows() == [(3, "three", 1), (4, "four", 0)]
 
 
 @pytest.mark.sampled
@@ -383,14 +376,14 @@ async def test_values_with_names_never_land_in_another_named_column(table):
 
     await table.insert(named(n=10, id=1))
     await table.insert(named(key=2, text="two"))
-    with pytest.warns(UserWarning, match="matched by position"):
-        await table.insert(named(id=3, text="three"))
-    with pytest.raises(InvalidArgument, match="another order"):
-        await table.insert(named(n=4, text="four"))
+    for partly_named in named(id=3, text="three"), named(n=4, text="four"):
+        with pytest.raises(InvalidArgument, match=r"tuple\(record\) to match them by position"):
+            await table.insert(partly_named)
+    await table.insert(tuple(named(id=3, text="three")))
     row, = await table.result(table.target.scan(table["id"] == 1, ["n", "id"]).to_rows())
     assert dict(row) == {"n": 10, "id": 1} and await table.get(row) == (1, None, 10)
-    with pytest.warns(UserWarning, match="matched by position"):
-        assert await table.contains(named(n=2))
+    with pytest.raises(InvalidArgument, match="differ from the columns"):
+        await table.contains(named(n=2))
     await table.delete(row)
     await table.insert(row)
     assert await table.rows() == [(1, None, 10), (2, "two", None), (3, "three", None)]

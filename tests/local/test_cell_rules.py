@@ -15,11 +15,15 @@ import uuid
 from dataclasses import make_dataclass
 from decimal import Decimal
 from itertools import count
+from types import SimpleNamespace
+from typing import Annotated, NamedTuple
 
+import pyarrow.compute
 import pyarrow.parquet
 import pytest
 from support.commands import run_ours
 from support.tablet.stored_cells import as_scanned
+from support.time_zones import local_zone
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
@@ -27,13 +31,15 @@ from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet, schema_of
 from kudu_storage.changes import Upserted
 from kudu_storage.client import aio
-from kudu_storage.errors import InvalidArgument, RowNotFound, WrongType
+from kudu_storage.errors import InvalidArgument, RowFileError, RowNotFound, WrongType
 from kudu_storage.row_files import ReadOptions, open_rows
+from kudu_storage.schema import row_values
 
 pytestmark = [pytest.mark.simulated_servers, pytest.mark.filterwarnings("error:column '")]
 NUMBERS = count()
 ID = uuid.UUID("9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d")
-NOON = datetime.datetime(2026, 3, 14, 12)
+NOON = datetime.datetime(2026, 3, 14, 12, tzinfo=datetime.UTC)
+NAIVE = NOON.replace(tzinfo=None)
 OLD_TYPES = {"name": "string key", "day": "date key", "at": "timestamp key", "note": "string", "ends": "timestamp"}
 OLD_ROW = {"name": "caf\udce9", "day": 2**31 - 1, "at": -2**62, "note": "\udcff", "ends": 2**62}
 OLD_KEY = {name: OLD_ROW[name] for name in ("name", "day", "at")}
@@ -74,7 +80,7 @@ def sql(table, text, **options):
 
 @pytest.mark.parametrize(("kind", "given", "stored"), [
     ("string", ID, str(ID)), ("binary", ID, ID.bytes), ("varchar(1)", "é".encode(), "é"),
-    ("timestamp", NOON, NOON.replace(tzinfo=datetime.UTC))])
+    ("timestamp", NOON.isoformat(), NOON)])
 def test_a_value_finds_the_row_that_it_has_written(new_table, kind, given, stored):
     table = new_table({"k": f"{kind} key", "v": kind})
     table.insert((given, given))
@@ -159,15 +165,110 @@ def test_sql_takes_a_naive_time_as_utc_unless_a_zone_is_set(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.frames
-def test_the_nan_of_a_frames_records_gives_a_warning(new_table):
-    table = new_table({"k": "int8 key", "v": "double"})
+def test_the_nan_of_a_frames_records_is_refused_and_a_stored_one_is_written_back(new_table):
+    table = new_table({"k": "int8 key", "v": "double", "f": "float"})
     [record] = pytest.importorskip("pandas").DataFrame({"k": [1], "v": [None]}, dtype=float).to_dict("records")
-    for write in (table.upsert, table.new_upsert, lambda row: table.upsert_many([row])):
-        with pytest.warns(UserWarning, match="stored as NaN") as caught:
+    for write in (table.upsert, table.new_upsert, lambda row: table.upsert_many([{"k": 0}, row]),
+                  lambda row: table.update_where(table["k"] > 0, {"v": row["v"]})):
+        with pytest.raises(InvalidArgument, match="may be a number, or a missing value"):
             write(record)
-        assert [warning.filename for warning in caught] == [__file__]
-    table.insert({"k": 2, "v": math.nan})
-    assert [math.isnan(row["v"]) for row in table.to_rows()] == [True, True]
+    table.insert_many([{"k": 2, "v": math.nan, "f": math.nan}, (3, float("nan"), float("nan"))])
+    table.upsert_many([*table.to_dicts(), table.get(3).as_dict()])
+    assert table.to_rows()[0][1:] == table.to_rows()[1][1:] == (math.nan, math.nan)
+    if isinstance(table, Tablet):
+        assert math.isnan(pickle.loads(pickle.dumps(table.new_upsert(table.to_dicts()[0])))["v"])
+
+
+# -- times without a zone ----------------------------------------------------------------------------------------------
+Visit = make_dataclass("Visit", [("k", datetime.datetime), ("v", datetime.datetime)])
+NaiveTime = Annotated[datetime.datetime, SimpleNamespace(tz=None)]
+USES_OF_A_TIME = {
+    "a row": lambda table, time: table.upsert((NOON, time)),
+    "a list": lambda table, time: table.upsert_many([{"k": NOON}, {"k": time}]),
+    "an object": lambda table, time: table.upsert(Visit(NOON, time)),
+    "an object in a session": lambda table, time: table.new_upsert(Visit(NOON, time)),
+    "a lookup": lambda table, time: table.get(time),
+    "a range of keys": lambda table, time: table.get_range(time),
+    "a predicate": lambda table, time: table["v"] < time,
+    "a list of values": lambda table, time: table["v"].in_list([time]),
+    "a bound": lambda table, time: table.scanner().add_lower_bound([time]),
+    "expect": lambda table, time: table.update((NOON, NOON), expect={"v": time}),
+    "new values": lambda table, time: table.update_where(table["k"] == NOON, {"v": time}),
+    "a delete": lambda table, time: table.delete_ignore(time),
+}
+
+
+@pytest.mark.parametrize("time", [NAIVE, NAIVE.isoformat(), pyarrow.scalar(NAIVE)], ids=type)
+def test_a_time_without_a_zone_is_taken_only_on_a_machine_in_utc(new_table, time):
+    table = new_table({"k": "timestamp key", "v": "timestamp"})
+    for name, use in USES_OF_A_TIME.items():
+        table.upsert((NOON, NOON))
+        with local_zone("GMT0BST"), pytest.raises(InvalidArgument, match="may mean UTC or this machine's local time"):
+            use(table, time)
+        with local_zone("UTC"):
+            use(table, time)
+        assert table.to_rows() == [(NOON, NOON)] * (name != "a delete")
+
+
+def test_what_has_only_one_meaning_needs_no_zone(new_table):
+    table = new_table({"k": "timestamp key", "v": "timestamp"})
+    classes = (make_dataclass("Declared", [("k", NaiveTime), ("v", NaiveTime | None)]),
+               NamedTuple("Declared", [("k", NaiveTime), ("v", NaiveTime)]))
+    with local_zone("EST5"):
+        for cls in classes:
+            table.upsert(cls(NAIVE, NAIVE))
+            table.upsert_many(found := table.to_objects(cls))
+            assert found == [cls(NAIVE, NAIVE)] and table.get(found[0]) == (NOON, NOON)
+        assert table.scan(table["v"].between(datetime.datetime.min, datetime.datetime.max)).count() == 1
+        assert table.scan((table["v"] > "2026-03-14") & (table["v"] > NOON.date())).count() == 1
+        table.upsert_arrow(pyarrow.table({"k": [NOON], "v": pyarrow.nulls(1, "timestamp[us]")}))
+        table.upsert_arrow(pyarrow.table(table.to_arrow()))
+        table.insert((NAIVE.astimezone(), NAIVE.replace(tzinfo=datetime.UTC)))
+    assert table.to_rows() == [(NOON, None), (NOON + datetime.timedelta(hours=5), NOON)]
+
+
+@pytest.mark.slow
+@pytest.mark.frames
+def test_a_frame_without_a_zone_is_refused_and_the_advice_gives_it_one(new_table):
+    pandas, polars, duckdb = map(pytest.importorskip, ("pandas", "polars", "duckdb"))
+    table, cells = new_table({"k": "timestamp key"}), {"k": [NAIVE]}
+    with local_zone("EST5"):
+        for frame, with_zone in [
+                (pandas.DataFrame(cells), lambda it: it.assign(k=it["k"].dt.tz_localize("UTC"))),
+                (polars.DataFrame(cells), lambda it: it.with_columns(polars.col("k").dt.replace_time_zone("UTC"))),
+                (pyarrow.table(cells),
+                 lambda it: pyarrow.table({"k": pyarrow.compute.assume_timezone(it["k"], "UTC")})),
+                (duckdb.connect().sql(f"SELECT TIMESTAMP '{NAIVE}' AS k"),
+                 lambda _: duckdb.connect().sql(f"SELECT TIMESTAMP '{NAIVE}' AT TIME ZONE 'UTC' AS k")),
+                (pandas.DataFrame({"k": [NOON, NAIVE]}), lambda it: it[:1])]:
+            with pytest.raises(InvalidArgument, match="may mean UTC or this machine's local time"):
+                table.upsert_arrow(frame)
+            table.upsert_arrow(with_zone(frame))
+        for frame in table.to_pandas(), table.to_polars(), sql(table, "FROM {}").to_arrow_table():
+            table.upsert_arrow(frame)
+        table.upsert_many(table.to_pandas().to_dict("records"))
+    assert table.to_rows() == [(NOON,)]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a.parquet", f"k={NAIVE}/a.parquet"])
+def test_a_file_without_a_zone_needs_the_option_unless_the_machine_is_in_utc(tmp_path, name):
+    def read(**options):
+        with open_rows(path, schema_of({"k": "timestamp key", "n": "int8"}), options=ReadOptions(**options)) as rows:
+            return pyarrow.table(rows)["k"].cast(pyarrow.timestamp("us", "UTC")).to_pylist()
+
+    (path := tmp_path / name).parent.mkdir(exist_ok=True)
+    path.write_text(f"k\n{NAIVE}\n" if name == "a.csv" else json.dumps({"k": str(NAIVE)}))
+    if name.endswith("parquet"):
+        pyarrow.parquet.write_table(pyarrow.table({"n": [1]} if "=" in name else {"k": [NAIVE]}), path)
+    path = tmp_path if "=" in name else path
+    with local_zone("UTC"):
+        assert read() == [NOON]
+    with local_zone("EST5"):
+        assert read(zone="UTC") == [NOON]
+        with pytest.raises(RowFileError, match=r"no time zone.*zone='UTC'"), Tablet.create(
+                tmp_path / "_t", schema := schema_of({"k": "timestamp key", "n": "int8"}), durability="os") as tablet, \
+                open_rows(path, schema) as rows:
+            tablet.upsert_arrow(rows)
 
 
 @pytest.mark.parametrize(("name", "text", "options"), [
@@ -194,55 +295,93 @@ def test_a_default_follows_the_rules_of_a_write():
 
 
 # -- kudu-python's conversions -----------------------------------------------------------------------------------------
+REFUSED = object()
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "given", "stored"), [
-    ("int8", 3.9, 3), ("varchar(2)", "abc", "ab"), ("date", NOON, NOON.date()), ("bool", 2, True),
-    ("double", 2**53 + 1, 2**53), ("double", Decimal(1) / 3, 1 / 3), ("string", b"\xff", "\udcff")])
-def test_the_client_warns_of_a_changed_cell_or_refuses_it_on_request(client, kind, given, stored):
-    table = on_cluster(client, {"k": "int8 key", "v": kind})
-    with pytest.warns(UserWarning, match="column 'v'") as caught, table.new_session() as session:
-        session.apply(table.new_insert((1, given)))
-    assert [warning.filename for warning in caught] == [__file__]
+@pytest.mark.parametrize(("kind", "given", "by_default", "if_lenient"), [
+    ("int8", True, 1, 1), ("int8", 3.9, REFUSED, REFUSED), ("varchar(2)", "abc", REFUSED, "ab"),
+    ("bool", 2, True, True), ("date", NOON, NOON.date(), NOON.date()), ("double", 2**53 + 1, 2**53, 2**53),
+    ("double", Decimal(1) / 3, 1 / 3, 1 / 3), ("timestamp", NAIVE, NOON, NOON), ("timestamp", str(NAIVE), NOON, NOON),
+    ("timestamp", ("14.3.26 12", "%d.%m.%y %H"), NOON, NOON), ("int8 key", 3.9, REFUSED, REFUSED),
+    ("varchar(2) key", "abc", REFUSED, REFUSED), ("date key", NOON, NOON.date(), NOON.date()),
+    ("timestamp key", NAIVE, NOON, NOON)])
+def test_only_the_operations_of_sessions_convert_values(client, monkeypatch, kind, given, by_default, if_lenient):
+    def stored_by(write):
+        try:
+            write()
+        except InvalidArgument as error:
+            assert "column 'v'" in str(error) and not table.count()
+            return REFUSED
+        [row] = table.to_rows()
+        table.delete(row)
+        return row["v"]
 
     async def insert():
-        async with aio.connect(client.master_addrs, strict_values=True) as connected:
-            await (await connected.table(table.name)).insert((2, given))
+        async with aio.connect(client.master_addrs) as connected:
+            await (await connected.table(table.name)).insert((1, given))
 
-    with kudu.connect(client.master_addrs, strict_values=True) as strict:
-        again = pickle.loads(pickle.dumps(strict.table(table.name)))
-    with again.client:
-        for write in (lambda: again.insert((2, given)), lambda: asyncio.run(insert()),
-                      lambda: again.new_session("sync").apply(again.new_insert((2, given)))):
-            with pytest.raises(InvalidArgument, match="column 'v'"):
-                write()
-    assert table.scanner().read_all_tuples() == [(1, stored)]
+    table = on_cluster(client, {"k": "int8 key", "v": kind})
+    for is_installed, strict_values, stored in [(False, None, by_default), (False, False, if_lenient),
+                                                (True, None, if_lenient), (True, True, REFUSED)]:
+        monkeypatch.setattr(row_values, "is_installed_as_kudu", is_installed)
+        with kudu.connect(client.master_addrs, strict_values=strict_values) as other:
+            own = pickle.loads(pickle.dumps(other.table(table.name)))
+        with own.client, local_zone("EST5"):
+            assert stored_by(lambda own=own: own.new_session("sync").apply(own.new_insert((1, given)))) == stored
+            for write in (lambda own=own: own.insert((1, given)), lambda own=own: own.upsert_many([(1, given)]),
+                          lambda: asyncio.run(insert())):
+                assert stored_by(write) is REFUSED
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "given", "stored"), [("int8", 3.9, 3), ("varchar(2)", "abc", "ab"),
-                                                       ("date", NOON, NOON.date())])
-def test_a_key_and_the_bound_of_its_partition_are_truncated_alike_unless_values_are_strict(client, kind, given, stored):
-    schema, name = schema_of({"k": f"{kind} key"}), f"t{next(NUMBERS)}"
-    partitioning = kudu.Partitioning().set_range_partition_columns("k").add_range_partition(schema.new_row([given]))
-    with pytest.warns(UserWarning, match="changed to fit"):
-        client.create_table(name, schema, partitioning, n_replicas=1)
-    with pytest.warns(UserWarning, match="changed to fit"), client.new_session() as session:
-        session.apply(client.table(name).new_insert([given]))
-    with kudu.connect(client.master_addrs, strict_values=True) as strict:
-        alterer = strict.new_table_alterer(strict.table(name))
-        alterer.drop_range_partition([given])
-        for refused in (lambda: strict.create_table("other", schema, partitioning, n_replicas=1), alterer.alter,
-                        lambda: strict.table(name).new_insert([given])):
+def test_a_session_stores_bytes_that_are_not_utf8_with_a_warning(client):
+    table = on_cluster(client, {"k": "int8 key", "v": "string"})
+    with pytest.warns(UserWarning, match="column 'v'"), table.new_session() as session:
+        session.apply(table.new_insert((1, b"\xff")))
+    with pytest.raises(InvalidArgument, match="not UTF-8"):
+        table.insert((2, b"\xff"))
+    assert table.to_rows() == [(1, "\udcff")]
+
+
+def test_the_asyncio_client_refuses_to_be_lenient():
+    with pytest.raises(InvalidArgument, match="leave strict_values out"):
+        aio.connect("127.0.0.1:7051", strict_values=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "given"), [("int8", 3.9), ("varchar(2)", "abc"), ("date", NOON),
+                                             ("timestamp", NAIVE)])
+def test_the_bound_of_a_partition_is_never_changed(client, kind, given):
+    table = on_cluster(client, {"k": f"{kind} key"})
+    for bound in [given], {"k": given}:
+        partitioning = kudu.Partitioning().set_range_partition_columns("k").add_range_partition(bound)
+        (alterer := client.new_table_alterer(table)).drop_range_partition(bound)
+        with local_zone("EST5"):
             with pytest.raises(InvalidArgument, match="cannot hold"):
-                refused()
-    assert client.table(name).to_rows() == [(stored,)]
+                client.create_table("other", table.schema, partitioning, n_replicas=1)
+            with pytest.raises(InvalidArgument, match="cannot hold"):
+                alterer.alter()
+
+
+@pytest.mark.slow
+def test_a_lenient_client_takes_a_time_without_a_zone_as_utc_in_its_scans(client):
+    table = on_cluster(client, {"k": "timestamp key"})
+    table.insert([NOON])
+    now = client.latest_observed_timestamp().replace(tzinfo=None)
+    with local_zone("EST5"), kudu.connect(client.master_addrs, strict_values=False) as lenient:
+        with pytest.raises(InvalidArgument, match="may mean UTC or this machine's local time"):
+            table.scanner().set_snapshot(now)
+        table = lenient.table(table.name)
+        assert table.scan(table["k"] == NAIVE).add_lower_bound([NAIVE]).set_snapshot(now).count() == 1
 
 
 # -- bounds between two values -----------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("kind", "below", "bound", "above"), [
     ("int8", 3, 3.9, 4), ("int8", -4, Decimal("-3.1"), -3), ("varchar(2)", "ab", "abc", "ac"),
     ("decimal(4, 1)", Decimal("-5"), -4.91, Decimal("-4.9")), ("date", "2026-03-14", NOON, "2026-03-15"),
-    ("timestamp", -1, "1969-12-31T23:59:59.9999999", 0), ("timestamp", -1, pyarrow.scalar(-1, "timestamp[ns]"), 0),
+    ("timestamp", -1, "1969-12-31T23:59:59.9999999Z", 0),
+    ("timestamp", -1, pyarrow.scalar(-1, pyarrow.timestamp("ns", "UTC")), 0),
     ("double", 2**53, 2**53 + 1, 2**53 + 2), ("double", -2**53 - 4, -2**53 - 3, -2**53 - 2),
     ("float", 2**24 + 2, Decimal("16777219.1"), 2**24 + 4), ("float", -2**24 - 2, Decimal("-16777216.1"), -2**24)])
 def test_a_bound_between_two_values_separates_them(new_table, kind, below, bound, above):
@@ -365,7 +504,7 @@ def test_a_frame_keeps_the_names_of_a_pivot_and_the_fractions_among_integers(new
 def test_sql_changes_no_row_for_a_value_that_duckdb_would_round(new_table):
     pandas, _ = map(pytest.importorskip, ("pandas", "duckdb"))
     table = new_table({"k": "int8 key", "price": "decimal(4, 1)", "s": "string", "t": "timestamp"})
-    table.insert(row := (8, Decimal("7.6"), "7.6", NOON.replace(tzinfo=datetime.UTC)))
+    table.insert(row := (8, Decimal("7.6"), "7.6", NOON))
     later = pandas.Timestamp(row[-1]) + pandas.Timedelta(1)
     for condition, *params in [("k = ?", "7.6"), ("'76e-1' = X.K",), ("k IN (1, ' 7.6')",), ("t = ?", later),
                                ("k IN ('7.6', NULL)",), ("k IN (?, ?)", None, "7.6"),
@@ -413,7 +552,7 @@ def test_sql_takes_what_rounding_cannot_affect(new_table):
 
 @pytest.mark.parametrize(("kind", "value"), [("varchar(2)", "abc"), ("int8", 3.9), ("date", NOON),
                                              ("double", 2**53 + 1), ("string", "caf\udce9")])
-def test_an_object_is_refused_where_other_rows_warn(new_table, kind, value):
+def test_an_object_is_refused_where_a_session_converts_other_rows(new_table, kind, value):
     table = new_table({"k": "int8 key", "v": kind})
     record = make_dataclass("Record", [("k", int), ("v", type(value))])(1, value)
     with pytest.raises(InvalidArgument, match="column 'v'"):

@@ -51,6 +51,25 @@ exec(OPEN)
 manual.apply(table.new_insert((1,)))
 background.apply(table.new_insert((2,)))
 """
+UNFLUSHED = """
+import multiprocessing, sys
+from contextlib import suppress
+def in_worker(work):
+    def opened():
+        exec(OPEN, globals())
+        work()
+    owner.close()
+    worker = multiprocessing.get_context("fork").Process(target=opened)
+    worker.start()
+    worker.join()
+    return worker.exitcode
+exec(OPEN)
+owner = globals().get("client", table)
+unclosed = open(f"{sys.argv[3]}.txt", "w")
+unclosed.write("buffered")
+manual.apply(table.new_insert((1,)))
+background.apply(table.new_insert((2,)))
+"""
 CLOSED_LAST = """
 import sys
 exec(OPEN)
@@ -204,8 +223,38 @@ def test_rows_are_written_when_a_process_ends(program: str, kind: str, table: ku
     Tablet.create(tmp_path / "t", table.schema).close()
     said = run_program(program, table, kind, tmp_path / "t")
     with Tablet.open(tmp_path / "t") as tablet:
-        assert keys_of(table if kind == "client" else tablet) == [1, 2, 3], said
-    assert "not written" in said if program is WORKER else not said
+        assert keys_of(table if kind == "client" else tablet) == [1, 2, 3] + [4] * (program is WORKER), said
+    assert not said
+
+
+@pytest.mark.parametrize("kind", OPEN)
+@pytest.mark.parametrize(("ending", "status", "keys"), [
+    ("pass", 0, [1, 2]), ("sys.exit()", 0, [1, 2]), ("with manual: sys.exit(0)", 0, [1, 2]),
+    ("with owner: sys.exit(0)", 0, [1, 2]), ("del manual", 0, [1, 2]),
+    ("cycle = [owner, table, manual]; cycle.append(cycle); globals().clear(); __import__('gc').collect()", 0, [1, 2]),
+    ("1 / 0", 1, [2]), ("with owner: sys.exit(3)", 3, [2]), ("with suppress(OSError), owner: raise OSError", 0, [2]),
+    ("manual.discard()", 0, [2]),
+    ("manual.apply(table.new_insert((1,)))", 120, [1, 2]), ("background.apply(table.new_insert((2,)))", 120, [1, 2]),
+    ("manual.apply(table.new_insert((1,))); del manual", 120, [1, 2]),
+    ("manual.apply(table.new_insert((1,))); del manual; owner.close()", 1, [1, 2]),
+    ("sys.exit(in_worker(lambda: [manual.apply(table.new_insert((3,))) for _ in 'ab']))", 120, [1, 2, 3])])
+def test_a_program_that_never_flushes_writes_its_rows_or_fails(ending: str, status: int, keys: list[int], kind: str,
+                                                               table: kudu.Table, tmp_path: Path) -> None:
+    Tablet.create(tmp_path / "t", table.schema).close()
+    ended = subprocess.run([sys.executable, "-c", f"OPEN = {OPEN[kind]!r}\n{UNFLUSHED}{ending}",
+                            *table.client.master_addrs, table.name, tmp_path / "t"],
+                           stderr=subprocess.PIPE, text=True, timeout=120)
+    with Tablet.open(tmp_path / "t") as tablet:
+        assert (ended.returncode, keys_of(table if kind == "client" else tablet)) == (status, keys), ended.stderr
+    assert status != 120 or "rejected" in ended.stderr
+    assert (tmp_path / "t.txt").read_text() == "buffered"
+
+
+def test_an_atomic_session_is_never_flushed_for_the_program(table: kudu.Table) -> None:
+    program = "import sys; exec(OPEN); atomic = client.new_session(atomic=True); atomic.apply(table.new_insert((1,)))"
+    for ending in "", "; del atomic":
+        assert "never flushed" in run_program(program + ending, table)
+    assert keys_of(table) == []
 
 
 def test_threads_of_a_forked_child_share_its_client_and_session(table: kudu.Table) -> None:

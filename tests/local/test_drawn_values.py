@@ -24,7 +24,7 @@ from kudu_storage.row_files import open_rows
 duckdb, pandas, polars = map(pytest.importorskip, ("duckdb", "pandas", "polars"))
 from support.models.drawn_values import NEIGHBOURS, draw, meaning_of  # noqa: E402
 
-# A warning counts as a refusal: the client gives one where it truncates as kudu-python does.
+# A warning counts as a refusal: a write gives one for text that is not UTF-8.
 pytestmark = [pytest.mark.frames, pytest.mark.slow, pytest.mark.filterwarnings("error:column '")]
 NUMBERS = count()
 
@@ -191,7 +191,7 @@ KEY_PATHS = [*((Trial.write_key, write) for write in WRITES), (Trial.get,), (Tri
 
 @pytest.fixture(scope="module")
 def client():
-    with LocalCluster(1) as cluster, cluster.connect() as connected:
+    with LocalCluster(1) as cluster, cluster.connect(strict_values=True) as connected:      # for its sessions
         yield connected
 
 

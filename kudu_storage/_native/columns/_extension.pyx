@@ -30,6 +30,7 @@ from kudu_storage._native.encoding.utf8 cimport is_ascii, is_utf8, utf8_step
 import datetime
 import decimal
 import json
+import math
 
 from kudu_storage.errors import BadFormat, Contradiction, InternalError, InvalidArgument, LimitExceeded
 from kudu_storage.schema.arrow_types import REALS, SIGNED, UNSIGNED, ArrowField, decimal_of

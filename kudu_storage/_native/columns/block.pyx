@@ -20,6 +20,7 @@ Value = int | float | bool | str | bytes | decimal.Decimal | datetime.date | dat
 
 cdef object _MAKER = object()       # only ColumnBlock.blank() can pass it
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+_NAN = math.nan         # A write tells this object from a missing value of pandas (schema/plain_values.py).
 _EPOCH_DAY = datetime.date(1970, 1, 1).toordinal()
 _MICROSECOND = datetime.timedelta(microseconds=1)
 # Wide enough for any 128-bit number: scaling must never round.
@@ -155,8 +156,11 @@ cdef object float_at(const ColumnBuffers* column, int64_t row):
     cdef double value
     if column.width == 4:
         memcpy(&single, column.values + row * 4, 4)
-        return <double> single
-    memcpy(&value, column.values + row * 8, 8)
+        value = single
+    else:
+        memcpy(&value, column.values + row * 8, 8)
+    if isnan(value):
+        return _NAN
     return value
 
 

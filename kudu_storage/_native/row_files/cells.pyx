@@ -38,6 +38,7 @@ cdef enum CellFault:
     CELL_NUMBER                     # a bare number in a column of times, dates or text
     CELL_SKIPPED                    # a local time that the zone's clocks skipped
     CELL_TWICE                      # a local time that they showed twice
+    CELL_NO_ZONE                    # a time whose zone neither the file nor an option gives
     CELL_LONG                       # characters of a VARCHAR
     CELL_WORD                       # the word that means NULL in other columns, in one of text
     CELL_EMPTY                      # quotes with nothing in them, which mean NULL in other columns
@@ -50,9 +51,10 @@ cdef enum EmptyText:
 
 # Local time of a zone from `first_s` on; in seconds since 1970 as its clocks show them.
 cdef enum PieceKind:
-    PIECE_USUAL
-    PIECE_SKIPPED
-    PIECE_TWICE
+    PIECE_USUAL = CELL_PUT
+    PIECE_SKIPPED = CELL_SKIPPED
+    PIECE_TWICE = CELL_TWICE
+    PIECE_NO_ZONE = CELL_NO_ZONE
 
 cdef struct ZonePiece:
     int64_t first_s
@@ -133,7 +135,8 @@ fill_tens()
 CELL_FAULTS = {CELL_NULL: "null", CELL_OTHER: "other", CELL_RANGE: "range", CELL_FRACTION: "fraction", CELL_DIGITS: "digits",
                CELL_CUT: "cut off", CELL_MARK: "mark", CELL_ORDER: "order", CELL_SHORT_YEAR: "short year",
                CELL_CALENDAR: "calendar", CELL_FINE: "fine", CELL_TIME_OF_DAY: "time of day", CELL_NUMBER: "number",
-               CELL_SKIPPED: "skipped", CELL_TWICE: "twice", CELL_LONG: "long", CELL_WORD: "word", CELL_EMPTY: "empty", CELL_ESCAPE: "escape"}
+               CELL_SKIPPED: "skipped", CELL_TWICE: "twice", CELL_NO_ZONE: "no zone", CELL_LONG: "long",
+               CELL_WORD: "word", CELL_EMPTY: "empty", CELL_ESCAPE: "escape"}
 _FORMS = {"BOOL": FORM_BOOL, "FLOAT": FORM_FLOAT, "DOUBLE": FORM_DOUBLE, "DATE": FORM_DATE, "UNIXTIME_MICROS": FORM_TIME,
           "STRING": FORM_TEXT, "VARCHAR": FORM_TEXT, "BINARY": FORM_BASE64}
 
@@ -292,7 +295,7 @@ cdef CellFault to_utc(const CellPlan* plan, int64_t* micros) noexcept nogil:
         else:
             high = middle
     if plan.zone[low].kind != PIECE_USUAL:
-        return CELL_SKIPPED if plan.zone[low].kind == PIECE_SKIPPED else CELL_TWICE
+        return <CellFault> plan.zone[low].kind
     micros[0] -= plan.zone[low].offset_s * MICROS_PER_SECOND
     return CELL_PUT
 
@@ -325,6 +328,8 @@ cdef CellFault moment_cell(const CellPlan* plan, const uint8_t* text, size_t siz
         return CELL_TIME_OF_DAY if moment.micros or moment.offset_s else CELL_PUT
     out[0] = moment.days * MICROS_PER_DAY + moment.micros - moment.offset_s * MICROS_PER_SECOND
     cdef CellFault fault = CELL_PUT if moment.has_zone or plan.zone_count == 0 else to_utc(plan, out)
+    if fault == CELL_NO_ZONE and moment.micros == 0 and memchr(text, c':', size) == NULL:
+        fault = CELL_PUT            # A date means its midnight in UTC.
     return CELL_RANGE if fault == CELL_PUT and not is_in_calendar(out[0]) else fault
 
 

@@ -19,7 +19,7 @@ class TextRows:
         decimal_mark: "." or ","; date_order: "dmy", "mdy" or "ymd"; century: int; epoch: "s", "ms", "us" or "ns";
         nulls, suspects: sequences of bytes; empty: "null", "text" or "missing"; binary: "base64", "hex" or "text";
         quoted_empty_is_null, quoted_empty_is_suspect, guarded, backslash: bool; zone: pieces of local time, each as
-        its first second, the offset in seconds, and "", "skipped" or "twice".
+        its first second, the offset in seconds, and "", "skipped", "twice" or "no zone".
         """
     def feed(self, text: Buffer) -> None:
         """More text behind what came before."""

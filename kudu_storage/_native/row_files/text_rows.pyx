@@ -44,7 +44,7 @@ _BINARY = {"base64": FORM_BASE64, "hex": FORM_HEX, "text": FORM_BYTES}
 _ORDERS = {"dmy": ORDER_DAY_FIRST, "mdy": ORDER_MONTH_FIRST, "ymd": ORDER_YEAR_FIRST}
 _EPOCHS = {"s": (1000000, 1), "ms": (1000, 1), "us": (1, 1), "ns": (1, 1000)}
 _EMPTY = {"null": EMPTY_IS_NULL, "text": EMPTY_IS_TEXT, "missing": EMPTY_IS_MISSING}
-_PIECES = {"": PIECE_USUAL, "skipped": PIECE_SKIPPED, "twice": PIECE_TWICE}
+_PIECES = {"": PIECE_USUAL, "skipped": PIECE_SKIPPED, "twice": PIECE_TWICE, "no zone": PIECE_NO_ZONE}
 
 
 cdef int64_t line_ends(const uint8_t* text, size_t size) noexcept nogil:

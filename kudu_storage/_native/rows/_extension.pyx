@@ -31,7 +31,6 @@ from kudu_storage._native.encoding.utf8 cimport characters_of, is_utf8
 from kudu_storage._native.rows.partition_key cimport append_key_cell, compare_key, murmur2_64
 from kudu_storage._native.wal._extension cimport Append, Batch, LogWriter, batch_release
 
-import os
 from collections.abc import Mapping
 from datetime import date, datetime
 from decimal import Decimal
@@ -45,7 +44,7 @@ from kudu_storage.schema.cell_rules import (
     DAYS, MICROS, NOT_UTF8, PYTHON_TYPES, fitting_value, storable_value, warn_of_unreadable,
 )
 from kudu_storage.schema.frames import exported, is_nameless_index
-from kudu_storage.schema.plain_values import OUTSIDE_CALENDAR
+from kudu_storage.schema.plain_values import NO_ZONE, OUTSIDE_CALENDAR, is_local_time_utc
 from kudu_storage.schema.records import key_by_name
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET

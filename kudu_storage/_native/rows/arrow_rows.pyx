@@ -8,6 +8,7 @@
  A5  Cells that schema/cell_rules.V2 refuses pass as the keys of updates and deletes, and in a column that a scan has
      marked, so that copies and restores are exact. Another library may keep the mark on new values, so its streams
      and all files warn.
+ A6  Times without a zone are refused as in schema/cell_rules.V4. The streams of SQL, files and backups have them in UTC.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
 
@@ -110,7 +111,7 @@ cdef class ArrowRows:
 
     cdef list _shape(self):
         """All that the plans depend on besides the tablet's columns. None: a column has more to it than its format."""
-        cdef list shape = [self.at.op]
+        cdef list shape = [self.at.op, self._knows_zone()]
         cdef const ArrowSchema* child
         cdef int64_t i
         for i in range(self.schema.n_children):
@@ -137,11 +138,19 @@ cdef class ArrowRows:
             if self._is_numbered_by_servers(self.described[position]):
                 continue
             plan_column(&self.plans[position], self.described[position], field, i)
-            if self.plans[position].source == SOURCE_NONE:
+            if self.plans[position].source == SOURCE_NONE or self._lacks_zone(position):
                 self.plans[position].source, self.plans[position].index_width = SOURCE_NULL, 0
                 self.misfits.append(position)
         self._check_columns()
         return 0
+
+    cdef bint _knows_zone(self) except -1:
+        return is_local_time_utc() or type(self.source).__module__.startswith("kudu_storage.")
+
+    cdef bint _lacks_zone(self, int32_t i) except -1:
+        format = self.fields[i].format
+        return self.described[i].type.name == "UNIXTIME_MICROS" and is_time(format) and not format[4:] \
+            and not self._knows_zone()
 
     cdef bint _is_numbered_by_servers(self, object column) except -1:
         return column.auto_incrementing and self.at.op in (RowOp.INSERT, RowOp.INSERT_IGNORE)
@@ -260,6 +269,10 @@ cdef class ArrowRows:
         for i in self.misfits:
             if has_values(&self.array, self.plans[i].child):
                 column = self.described[i]
+                if self._lacks_zone(i):
+                    raise InvalidArgument(f"column {column.name!r} ({column.type.name}) of the Arrow stream {NO_ZONE}",
+                                          advice="dt.tz_localize() in pandas, dt.replace_time_zone() in polars, "
+                                          "assume_timezone() in pyarrow, or AT TIME ZONE in DuckDB")
                 raise InvalidArgument(f"column {column.name!r} ({column.type.name}): Arrow's type {self.fields[i].words} "
                                       "does not fit", advice="cast it first")
         self.at.end = self.array.length

@@ -12,26 +12,9 @@ cdef class Gatherer:
     cdef object _schema
     cdef object _batch
     cdef list _kinds
-    cdef object _sealed
-    cdef object _on_count
-    cdef long _pid
 
-    def __cinit__(self, sealed not None, on_count not None):
-        """
-        Args:
-            sealed: (batch, kinds) that were taken and not sent yet; the session's, and always the same object.
-            tell: is called with the number of operations that cannot be sent any more, when the session is dropped.
-        """
+    def __cinit__(self):
         self._lock = StepLock("taking an operation")
-        self._sealed, self._on_count, self._pid = sealed, on_count, os.getpid()
-
-    def __del__(self):
-        # A finalizer in Python would swallow the Ctrl-C that comes while it runs: this one runs none as a rule.
-        cdef long count = self.count
-        for batch, _ in self._sealed or ():     # None if __cinit__ refused its arguments
-            count += batch.count
-        if count and os.getpid() == self._pid:
-            self._on_count(count)
 
     def begin(self, schema, batch not None):
         """Fill this batch with operations made for `schema`, unless there are others in another one."""

@@ -14,6 +14,7 @@ from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl.statements import Constant
 from kudu_storage.query.sql_text import Reader, literal
 from kudu_storage.schema.cell_text import json_value
+from kudu_storage.schema.row_values import Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema
 
 _KEYWORDS: Final = {"NULL": None, "TRUE": True, "FALSE": False}
@@ -52,6 +53,8 @@ def value_of(column: ColumnSchema, constant: Constant, *, is_default: bool = Fal
             raise InvalidArgument(f"column {column.name!r} needs a date or a time, not the number {value}",
                                   advice="a string such as '2026-03-14'")
         return float(value) if kind in ("FLOAT", "DOUBLE") else value
+    if isinstance(value, str) and kind == "UNIXTIME_MICROS":
+        return cell_value(column, value, Leniency.UTC)
     if isinstance(value, str) and kind == "BINARY":
         return value.encode()
     if isinstance(value, bytes) and kind in ("STRING", "VARCHAR"):

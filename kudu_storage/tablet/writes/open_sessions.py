@@ -1,7 +1,8 @@
 """Tracks open sessions, and handles their operations when their tablet is closed or the interpreter exits.
 
 E1  An accepted operation is confirmed, or counted in an exception or a log message (tablet/writes/session.N3).
-E2  A manual session never sends by itself. It is not flushed if an exception leaves its block or the interpreter exits.
+E2  A manual session is not flushed if an exception leaves its block, or that of its tablet, or ends the program.
+E3  A session that was dropped and could not write all its operations stays open, so that closing reports them.
 """
 from __future__ import annotations
 
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError, LogPoisoned, OutcomeUnknown, RowErrors, RowsNotWritten
-from kudu_storage.process.process_end import at_process_end
+from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
 
@@ -45,7 +46,7 @@ class Unfinished:
             _log.warning("%d row operations of a session may or may not have been written: %s", self.in_doubt_count,
                          why)
         for error in self.rejected:
-            log_rejected(error, why)
+            _log_rejected(error, why)
 
 
 class OpenSession(Protocol):
@@ -70,19 +71,25 @@ class OpenSession(Protocol):
 
     def give_up(self) -> Unfinished: ...
 
-    def leave(self, *, flush: bool, why: str) -> int: ...
+    def write_unobserved(self, why: str) -> None: ...
+
+    def leave(self, *, flush: bool, why: str) -> bool: ...
 
 
 _open: WeakMembers[OpenSession] = WeakMembers()
+# By each open session's id(): its tablet's parts, which a garbage cycle would otherwise close first, or itself (E3).
+_kept: dict[int, object] = {}
 
 
-def note_open(session: OpenSession) -> None:
+def note_open(session: OpenSession, kept: object) -> None:
     _open.add(session)
+    _kept[id(session)] = kept
 
 
 def note_closed(session: OpenSession) -> None:
     """Unregister a closed session. Idempotent."""
     _open.discard(session)
+    _kept.pop(id(session), None)
 
 
 def open_sessions(rows: WrittenRows | None = None) -> list[OpenSession]:
@@ -90,13 +97,9 @@ def open_sessions(rows: WrittenRows | None = None) -> list[OpenSession]:
     return [session for session in _open if rows is None or session.leader.rows is rows]
 
 
-def log_rejected(error: RowErrors, why: str) -> None:
+def _log_rejected(error: RowErrors, why: str) -> None:
     """Log rejected rows, where no exception can be raised."""
     _log.warning("%s (%s)", error, why)
-
-
-def log_dropped(count: int) -> None:
-    Unfinished(count).log("the session was garbage collected without flush() or close()")
 
 
 class ClosingSessions:
@@ -145,7 +148,7 @@ class ClosingSessions:
             unfinished.log(why)
         elif unfinished.unwritten_count or unfinished.in_doubt_count:
             for error in unfinished.rejected:
-                log_rejected(error, why)
+                _log_rejected(error, why)
             self._raise_for_unconfirmed(why)
         elif unfinished.rejected:
             raise RowErrors([row for error in unfinished.rejected for row in error.errors],
@@ -172,20 +175,18 @@ def _sessions_of_this_process() -> list[OpenSession]:
 def _flush_at_exit() -> None:
     """Flush the sessions at exit, but leave them open for the program's `atexit` functions. Failures are retried."""
     for session in _sessions_of_this_process():
-        if session.flush_mode != "manual" and session.has_news:
-            try:
-                session.keep_newer_rows()
-                session.flush()
-            except RowErrors as error:
-                log_rejected(error, _PROGRAM_ENDED)
-            except KuduStorageError as error:
-                _log.warning("failed to flush a tablet's session at process exit; its buffered writes may be lost: %s",
-                             error)
+        if session.has_news and _is_flushed_at_exit(session):
+            session.write_unobserved(_PROGRAM_ENDED)
+
+
+def _is_flushed_at_exit(session: OpenSession) -> bool:
+    return session.flush_mode != "manual" or not ends_by_exception()
 
 
 def _end_at_exit() -> None:
     for session in _sessions_of_this_process():
-        session.leave(flush=session.flush_mode != "manual", why=_PROGRAM_ENDED)
+        if not session.leave(flush=_is_flushed_at_exit(session), why=_PROGRAM_ENDED) and not ends_by_exception():
+            fail_exit()
 
 
 at_process_end(flush=_flush_at_exit, end=_end_at_exit)

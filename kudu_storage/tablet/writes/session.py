@@ -8,9 +8,9 @@ N1  The buffered and unfinished operations are bounded. At the limit, apply() ra
 N2  Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
     An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
     flush(). Only discard() drops operations silently.
-N3  Closing the tablet flushes its sessions, and so does interpreter exit. Operations that are not written then, or were
-    in a session that was dropped or left by an exception, are counted in an exception or a log message. So are those
-    whose outcome is unknown then, unless a call has raised their error.
+N3  Closing the tablet flushes its sessions, and so do interpreter exit and the garbage collector. Operations that are
+    not written then, or were in a session that an exception left, are counted in an exception or a log message. So are
+    those whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
     that have not completed, to send them again or to drop them. A flush then begins anew, or raises.
@@ -35,7 +35,8 @@ from kudu_storage._native.base.uninterrupted import finalizer, interruptible, un
 from kudu_storage._native.rows.gatherer import Gatherer
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.background.blocking import withdrawable
-from kudu_storage.background.threads import Timer
+from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.background.threads import Timer, is_background_thread, start_thread
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.arguments import bounded, milliseconds, seconds
 from kudu_storage.common.limits import MIB
@@ -56,19 +57,13 @@ from kudu_storage.errors import (
     SchemaMismatch,
     SessionFull,
 )
+from kudu_storage.process.process_end import fail_exit, is_clean_exit
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
 from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
-from kudu_storage.tablet.writes.open_sessions import (
-    Unfinished,
-    log_dropped,
-    log_rejected,
-    note_closed,
-    note_open,
-    open_sessions,
-)
+from kudu_storage.tablet.writes.open_sessions import Unfinished, note_closed, note_open, open_sessions
 from kudu_storage.tablet.writes.rejected_rows import DetailedKinds, RejectedRows, is_awaited
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 
@@ -77,6 +72,9 @@ if TYPE_CHECKING:
     from kudu_storage.schema.schema import Schema
     from kudu_storage.table.protocols import SessionProtocol
 
+_log = get_logger(__name__)
+_DROPPED: Final = "the session was garbage collected without flush() or close()"
+_UNOBSERVED_TIMEOUT_S: Final = 30.0
 FLUSH_MODES: Final[dict[str, FlushMode]] = {
     "manual": "manual", "sync": "sync", "background": "background",
     "manual_flush": "manual", "auto_flush_sync": "sync", "auto_flush_background": "background"}
@@ -117,9 +115,9 @@ class Session(NewOperations[WriteOperation]):
     batch of 1 MiB. Threads may share a session: a rejected row is then raised once, by the next `flush()` of any
     thread, or in "sync" by its own `apply()`.
 
-    Closing the session or its tablet writes the buffered rows. If an exception leaves either `with` block, the program
-    exits or the session is garbage-collected, a background session's rows are still written. Those of a manual session
-    are discarded, and a warning gives their number. If the session's last flush has failed, closing drops the
+    The buffered rows are written when the session or its tablet is closed, the session is garbage-collected, or the
+    program exits. If an exception leaves either `with` block or ends the program, those of a manual session are
+    discarded instead, and a warning gives their number. If the session's last flush has failed, closing drops the
     operations that would undo a later change of their rows, with a warning.
     """
 
@@ -134,7 +132,7 @@ class Session(NewOperations[WriteOperation]):
         self._buffer_bytes = parse_bytes(buffer_size)
         self._interval = flush_interval
         self._sealed: deque[tuple[RowBatch, list[int]]] = deque()
-        self._gathered = Gatherer(self._sealed, log_dropped)
+        self._gathered = Gatherer()
         self._changes: dict[int, Changes] = {}          # of the gathered operations, by position
         self._sent: deque[_Sent] = deque()
         self._held_bytes = 0                            # of sealed and sent batches
@@ -144,7 +142,7 @@ class Session(NewOperations[WriteOperation]):
         self._timer: Timer | None = None
         self._closed = False
         self._mode = _mode(flush_mode)
-        note_open(self)
+        note_open(self, (leader, reads))
 
     @property
     def leader(self) -> AnyLeader:
@@ -386,28 +384,30 @@ class Session(NewOperations[WriteOperation]):
                 self._sealed.clear()
                 self._sealed.extend(kept)
 
-    def leave(self, *, flush: bool, why: str) -> int:
-        """Close without raising the write-ahead log's errors. Unwritten operations are reported through `logging`.
+    def write_unobserved(self, why: str) -> None:
+        """Write as closing does, but leave each failure to the next flush or to closing. For internal use."""
+        self._timeout = _UNOBSERVED_TIMEOUT_S if self._timeout is None else self._timeout
+        try:
+            self.forget_reported()
+            self.keep_newer_rows()
+            with uninterrupted:
+                with self._lock:
+                    self._seal()
+                self._write_sealed(self._timeout)
+        except KuduStorageError as error:
+            _log.warning("failed to flush a session (%s): %s", why, error)
 
-        Args:
-            flush: Whether to try to write them first.
-            why: The reason why they cannot be retried.
-        """
+    def leave(self, *, flush: bool, why: str) -> bool:
+        """Close, and return whether all operations were written. The others are logged with `why`, and not raised."""
         self.forget_reported()
         if flush and not self._closed and self.has_news:
-            try:
-                self.keep_newer_rows()
-                self.flush()
-            except RowErrors as error:
-                log_rejected(error, why)
-            except KuduStorageError as error:
-                why = f"{why}: {error}"
+            self.write_unobserved(why)
         if self._leader.rows.is_of_this_process:
             with uninterrupted, contextlib.suppress(KuduStorageError):      # give_up() counts that batch.
                 self._complete_written(lambda operation: operation.acknowledged)
         unfinished = self.give_up()
         unfinished.log(why)
-        return unfinished.unwritten_count
+        return unfinished == Unfinished()
 
     def give_up(self) -> Unfinished:
         """Close permanently without waiting, and return what the caller has to report (N3). For internal use."""
@@ -449,19 +449,35 @@ class Session(NewOperations[WriteOperation]):
     def __enter__(self) -> Session:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+        if kind is None or is_clean_exit(error):
             self.close()
         else:       # what a manual session gathered was to be sent by a flush() that did not come
             self.leave(flush=self._mode != "manual", why=f"its with block was left by {kind.__name__}")
 
     @finalizer
     def __del__(self) -> None:
-        """Log what became of the batches that were sent (N3). Without any, the Gatherer reports the unsent ones."""
-        if hasattr(self, "_mode") and (self._sent or self._rejected.unraised_count) and not self._closed \
-                and self._leader.rows.is_of_this_process:
-            self.forget_reported()
-            self.give_up().log("their session was garbage collected")
+        if not hasattr(self, "_mode") or self._closed:
+            return
+        if not (self._leader.rows.is_of_this_process and self.has_news):
+            note_closed(self)
+        elif self._leader.rows.closed:
+            if not self.leave(flush=False, why=_DROPPED):
+                fail_exit()
+        else:
+            note_open(self, (self, self._reads()))
+            if is_background_thread():      # The flush may have to wait for this thread.
+                start_thread(self._end_dropped)
+            else:
+                self._end_dropped()
+
+    def _end_dropped(self) -> None:
+        """The session stays open if it has something to report (open_sessions.E3)."""
+        self.write_unobserved(_DROPPED)
+        if count := self._rejected.unraised_count:
+            _log.warning("%d row operations were rejected (%s); closing the tablet raises them", count, _DROPPED)
+        if not self.has_news:
+            self.end()
 
     def __repr__(self) -> str:
         return f"<Session {self._mode}, {self._held_bytes} bytes wait>"

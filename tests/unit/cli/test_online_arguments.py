@@ -84,7 +84,7 @@ def test_a_hash_schema_is_parsed_from_json_on_its_own() -> None:
     (column("STRING"), '"é"', "é".encode()), (column("BINARY"), '"\\u0000a"', b"\0a"), (column("STRING"), "null", b""),
     (column("BOOL"), "true", b"\1"), (column("DOUBLE"), "1", b"\0" * 6 + b"\xf0\x3f"),
     (column("DATE"), "1", b"\1\0\0\0"), (column("DATE"), '"1970-01-02"', b"\1\0\0\0"),
-    (column("UNIXTIME_MICROS"), '"1970-01-01T00:00:00.000002"', b"\2" + b"\0" * 7),
+    (column("UNIXTIME_MICROS"), '"1970-01-01T00:00:00.000002Z"', b"\2" + b"\0" * 7),
     (column("DECIMAL32", precision=9, scale=2), "1.5", (150).to_bytes(4, "little")),
     (column("DECIMAL32", precision=9, scale=2), '"1.50"', (150).to_bytes(4, "little")),
 ])

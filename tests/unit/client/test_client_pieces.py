@@ -41,7 +41,7 @@ from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.schema.builder import schema_builder
 from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema
 from kudu_storage.schema.raw_cells import cell_of
-from kudu_storage.schema.row_values import cell_value
+from kudu_storage.schema.row_values import Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.partition_pruner import Pruner
@@ -54,18 +54,18 @@ def test_decimals_have_as_many_digits_as_their_column() -> None:
     column = ColumnSchema("c", BY_NAME["DECIMAL128"], precision=38, scale=2)
     greatest = Decimal("9" * 36 + ".99")
     for value in (greatest, greatest.copy_negate()):
-        assert cell_value(column, value) == value
+        assert cell_value(column, value, Leniency.ROUNDED) == value
     with pytest.raises(InvalidArgument):
-        cell_value(column, Decimal(10) ** 36)
+        cell_value(column, Decimal(10) ** 36, Leniency.ROUNDED)
     schema = Schema((ColumnSchema("c", column.type, precision=38, scale=2, is_key=True),))
     assert key_cells(schema, [str(greatest)]) == [(10**38 - 1).to_bytes(16, "little")]
 
 
 def test_text_for_an_integer_is_refused_in_the_words_of_kudu_python() -> None:
     with pytest.raises(TypeError, match="an integer is required"):
-        cell_value(ColumnSchema("c", BY_NAME["INT32"]), "text")
+        cell_value(ColumnSchema("c", BY_NAME["INT32"]), "text", Leniency.ROUNDED)
     with pytest.raises(TypeError, match=r"not a value of that type$"):
-        cell_value(ColumnSchema("c", BY_NAME["DATE"]), True)
+        cell_value(ColumnSchema("c", BY_NAME["DATE"]), True, Leniency.ROUNDED)
 
 
 # -- addresses ---------------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.time_zones import local_zone
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
@@ -149,7 +150,7 @@ def test_the_same_value_in_another_type_is_stored(
     ("price", [D(1), D("2.555")], None, "2.555 would lose digits: it has scale 3, the column 2"),
     ("price", [1, 10**7], None, "10000000 is out of range"),
     ("day", [datetime.datetime(2020, 1, 1), datetime.datetime(2020, 1, 1, 5)], None, "01T05:00:00.* a time of day"),
-    ("at", [0, 1001], pa.timestamp("ns"), r"1970-01-01T00:00:00.000001001 would lose digits"),
+    ("at", [0, 1001], pa.timestamp("ns", "UTC"), r"1970-01-01T00:00:00.000001001 would lose digits"),
 ])
 def test_a_lossy_conversion_is_refused_and_the_error_counts_the_rows_written(tablet: Tablet, name: str, values: Any,
                                                                              type: Any, words: str) -> None:
@@ -188,7 +189,7 @@ def test_a_frame_that_is_not_arrow_data_is_refused_with_a_clear_error(tablet: Ta
 # -- single values -----------------------------------------------------------------------------------------------------
 def test_numpy_and_pandas_scalars_are_keys_values_and_predicates(tablet: Tablet) -> None:
     session = tablet.new_session()
-    stamp = pd.Timestamp("2026-01-02 03:04:05.000006")
+    stamp = pd.Timestamp("2026-01-02 03:04:05.000006Z")
     values = {
         "id": np.int64(7), "i8": np.uint8(5), "i32": 3.0, "i64": np.float64(4), "flag": np.bool_(True),
         "single": np.float32(0.5), "real": np.int32(2), "text": np.str_("x"), "raw": np.bytes_(b"y"),
@@ -198,8 +199,9 @@ def test_numpy_and_pandas_scalars_are_keys_values_and_predicates(tablet: Tablet)
     session.apply(tablet.new_upsert(values))
     session.apply(tablet.new_upsert({"id": 8, "at": pd.NaT, "day": np.datetime64("2020-01-02"), "i8": pd.NA,
                                      "real": pa.scalar(1.5), "i64": np.array(3)}))
-    session.apply(tablet.new_upsert({"id": 9, "at": np.datetime64("2020-01-02T00:00:00.5"),
-                                     "day": np.datetime64("NaT")}))
+    with local_zone("UTC"):
+        session.apply(tablet.new_upsert({"id": 9, "at": np.datetime64("2020-01-02T00:00:00.5"),
+                                         "day": np.datetime64("NaT")}))
     session.flush()
     row, other, third = (tablet.get(key) for key in (np.int64(7), np.int8(8), pa.scalar(9)))
     assert row is not None and other is not None and third is not None

@@ -6,6 +6,7 @@ import random
 import struct
 from collections.abc import Iterator
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -19,6 +20,7 @@ from kudu_storage.admin.json_values import cells_of
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument
+from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.row_values import UNSET
@@ -42,6 +44,7 @@ def build_schema() -> kudu.Schema:
 SCHEMA = build_schema()
 COLUMNS = {column.name: column for column in SCHEMA}
 TABLE = OpenTable(TableInfo("id", "table", SCHEMA, PartitionSchema(SCHEMA, (), ()), 1))
+TABLE.client = SimpleNamespace(settings=SimpleNamespace(strict_values=None))
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +60,7 @@ def stored(tablet: Tablet, name: str, value: Any) -> Any:
 
 
 def client_row(record: Any) -> dict[str, Any]:
-    return {name: value for name, value in zip(SCHEMA.names, SCHEMA.new_row(record).values, strict=True)
+    return {name: value for name, value in zip(SCHEMA.names, PartialRow(SCHEMA, record).values, strict=True)
             if value is not UNSET}
 
 
@@ -80,8 +83,7 @@ def test_the_client_never_stores_true_for_a_missing_or_false_value(value: Any) -
     with pytest.raises(InvalidArgument, match=r"'flag' \(BOOL\) cannot hold"):
         client_row({"flag": value})
     assert [client_row({"flag": given})["flag"] for given in (1, 0)] == [True, False]
-    with pytest.warns(UserWarning, match="is not a bool"):
-        assert client_row({"flag": "true"}) == {"flag": True}
+    assert client_row({"flag": "true"}) == {"flag": True}
 
 
 @pytest.mark.frames
@@ -148,9 +150,9 @@ def test_floats_and_doubles_become_the_decimals_that_they_print_as() -> None:
 
 # -- days and times ----------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize(("name", "given", "meant"), [
-    ("at", DAY, MIDNIGHT), ("at", "2026-03-14", MIDNIGHT), ("at", "2026-03-14 09:30", MORNING),
+    ("at", DAY, MIDNIGHT), ("at", "2026-03-14", MIDNIGHT), ("at", "2026-03-14 09:30Z", MORNING),
     ("at", "2026-03-14T09:30:00Z", MORNING), ("at", "2026-03-14T10:30:00+01:00", MORNING),
-    ("at", "2026-03-14T09:30:00.000000000", MORNING), ("day", "2026-03-14", DAY), ("day", "2026-03-14T00:00Z", DAY),
+    ("at", "2026-03-14T09:30:00.000000000Z", MORNING), ("day", "2026-03-14", DAY), ("day", "2026-03-14T00:00Z", DAY),
 ])
 def test_dates_and_iso_strings_work_as_values_and_in_predicates(tablet: Tablet, name: str, given: Any,
                                                                 meant: Any) -> None:

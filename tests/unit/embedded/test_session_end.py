@@ -6,8 +6,6 @@ import contextlib
 import errno
 import gc
 import logging
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -99,32 +97,38 @@ def test_a_with_block_left_by_an_exception_reports_unflushed_operations(tmp_path
     assert rows_of(tmp_path / "t") == 3
 
 
-def test_a_dropped_session_reports_its_unflushed_operations(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    with Tablet.create(tmp_path / "t", schema()) as tablet, caplog.at_level(logging.WARNING):
-        session = tablet.new_session()
-        session.apply(tablet.new_insert({"id": 1}))
-        del session
-        assert "1 row operations" in caplog.text and "garbage collected" in caplog.text
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("is_in_cycle", [False, True])
+def test_a_session_that_is_dropped_with_its_tablet_is_flushed(tmp_path: Path, is_in_cycle: bool,
+                                                             is_shared: bool) -> None:
+    tablet = Tablet.open(tmp_path / "t", create=schema(), shared=is_shared)
+    held = [tablet, tablet.new_session()]
+    held[1].apply(tablet.new_insert({"id": 1}))
+    held += [held] * is_in_cycle
+    del tablet, held
+    for _ in range(2):      # The second pass finds what the session has kept alive.
+        gc.collect()
+    assert rows_of(tmp_path / "t") == 1
 
 
-@pytest.mark.slow
-def test_the_end_of_the_program_flushes_background_sessions(tmp_path: Path) -> None:
-    (tmp_path / "program.py").write_text("""
-import sys
-import kudu_storage.client as kudu
-from kudu_storage import Tablet
-builder = kudu.schema_builder()
-builder.add_column("id", kudu.int64, nullable=False, primary_key=True)
-tablet = Tablet.create(sys.argv[1], builder.build())
-background, manual = tablet.new_session("background", flush_interval=1000), tablet.new_session()
-for number in range(50):
-    background.apply(tablet.new_insert({"id": number}))
-manual.apply(tablet.new_insert({"id": 100}))
-""")
-    done = subprocess.run([sys.executable, str(tmp_path / "program.py"), str(tmp_path / "t")], capture_output=True,
-                          text=True, check=True, timeout=60)
-    assert "1 row operations of a session were not written" in done.stderr
-    assert rows_of(tmp_path / "t") == 50
+def test_a_dropped_session_is_flushed_at_once_and_closing_raises_its_errors(tmp_path: Path) -> None:
+    tablet = Tablet.create(tmp_path / "t", schema())
+    for _ in range(2):
+        tablet.new_session().apply(tablet.new_insert({"id": 1}))
+        assert tablet.count() == 1
+    with pytest.raises(RowErrors, match="1 row operations"):
+        tablet.close()
+
+
+def test_closing_writes_what_a_dropped_session_could_not(tmp_path: Path) -> None:
+    disk = RecordingDisk()
+    with Tablet.create(tmp_path / "t", schema(), disk=disk, maintenance="manual") as tablet:
+        disk.fail("write", 1, errno.ENOSPC)
+        tablet.new_session().apply(tablet.new_insert({"id": 1}))
+        with tablet.transaction():
+            tablet.new_session().apply(tablet.new_insert({"id": 2}))
+        assert tablet.count() == 0
+    assert rows_of(tmp_path / "t") == 2
 
 
 def with_a_refused_row(tablet: Tablet) -> Session:
@@ -151,15 +155,14 @@ def test_rows_refused_in_the_background_are_raised_at_the_end(tmp_path: Path) ->
 
 def test_background_row_errors_are_reported_when_the_session_is_dropped(tmp_path: Path,
                                                                         caplog: pytest.LogCaptureFixture) -> None:
-    with Tablet.create(tmp_path / "t", schema()) as tablet:
+    with pytest.raises(RowErrors), Tablet.create(tmp_path / "t", schema()) as tablet:
         tablet.new_session("sync").apply(tablet.new_insert({"id": 1}))
         tablet.new_session("background").apply(tablet.new_insert({"id": 1}))
         asyncio.run(until(lambda: "1 row operations were rejected" in caplog.text))
-    assert "their session was garbage collected" in caplog.text
+    assert "garbage collected" in caplog.text
 
 
-def test_a_session_that_is_dropped_after_a_cancelled_flush_reports_its_rows(tmp_path: Path,
-                                                                            caplog: pytest.LogCaptureFixture) -> None:
+def test_a_session_that_is_dropped_after_a_cancelled_flush_reports_its_rows(tmp_path: Path) -> None:
     async def cancel_flush(session: Session) -> None:
         disk.hold("sync")
         flush = asyncio.create_task(session.flush_async())
@@ -170,14 +173,13 @@ def test_a_session_that_is_dropped_after_a_cancelled_flush_reports_its_rows(tmp_
         await until(lambda: tablet.log.durable.index > durable_index)
 
     disk = RecordingDisk()
-    with Tablet.create(tmp_path / "t", schema(), disk=disk) as tablet:
+    with pytest.raises(RowErrors), Tablet.create(tmp_path / "t", schema(), disk=disk) as tablet:
         tablet.insert({"id": 1})
         durable_index, session = tablet.log.durable.index, tablet.new_session()
         session.apply(tablet.new_insert({"id": 1}))
         asyncio.run(cancel_flush(session))
         del session
         gc.collect()
-        assert "1 row operations of a session may or may not have been written" in caplog.text
 
 
 @pytest.mark.parametrize("ends", ["session", "tablet"])

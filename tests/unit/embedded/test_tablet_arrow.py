@@ -77,7 +77,7 @@ def test_other_layouts_of_the_same_values_give_the_same_rows(tablet: Tablet) -> 
     tablet.upsert_arrow(pa.concat_tables([data.slice(2), data.slice(0, 2)]))
     assert tablet.scanner().open().read_all_tuples() == in_order()
     for unit, factor in (("s", 1), ("ms", 10**3), ("ns", 10**9)):
-        tablet.upsert_arrow(pa.table({"k": [1], "c_time": pa.array([7 * factor], pa.timestamp(unit))}))
+        tablet.upsert_arrow(pa.table({"k": [1], "c_time": pa.array([7 * factor], pa.timestamp(unit, "UTC"))}))
         row = tablet.get(1)
         assert row is not None and row["c_time"] == datetime.datetime(1970, 1, 1, 0, 0, 7, tzinfo=datetime.UTC)
 
@@ -146,8 +146,8 @@ def test_streams_that_do_not_fit_are_refused_before_a_row_is_written(tablet: Tab
     ("c_float", [1.0, 1e300], pa.float64(), "out of range"),
     ("c_varchar", ["ok", "six666"], pa.string(), "too many characters"),
     ("c_string", ["ok", "x" * 65_537], pa.string(), "maximum cell size"),
-    ("c_time", [1000, 1], pa.timestamp("ns"), "lose digits"),
-    ("c_time", [1, 2**62], pa.timestamp("s"), "out of range"),
+    ("c_time", [1000, 1], pa.timestamp("ns", "UTC"), "lose digits"),
+    ("c_time", [1, 2**62], pa.timestamp("s", "UTC"), "out of range"),
     ("d32", [Decimal("1.00"), Decimal("12345678.00")], pa.decimal128(12, 2), "out of range"),
 ])
 def test_an_invalid_value_names_its_row_and_earlier_rows_are_kept(tablet: Tablet, column: str, values: list[Any],

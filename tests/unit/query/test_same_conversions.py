@@ -12,7 +12,7 @@ from support.tablet.stored_cells import as_scanned
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.row_files import open_rows
+from kudu_storage.row_files import ReadOptions, open_rows
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = pytest.mark.frames
@@ -54,7 +54,7 @@ def by_sql(tablet, column, expression, *params, zone="UTC"):
             "2024-05-01 12:00:00.0000001": REFUSED, "12024-05-01 12:00": REFUSED})])
 def test_text_is_parsed_as_in_an_imported_file(tablet, tmp_path, column, values):
     def load():
-        with open_rows(path, tablet.schema) as rows:
+        with open_rows(path, tablet.schema, options=ReadOptions(zone="UTC")) as rows:
             tablet.upsert_arrow(rows)
 
     path = tmp_path / "rows.csv"

@@ -82,7 +82,7 @@ def test_a_json_number_that_may_be_a_date_is_not_taken_for_microseconds(tmp_path
     path = text_file(tmp_path, "jsonl", "at", value)
     with pytest.raises(RowFileError, match="dates='ymd' if it is a date"):
         imported(path, "at")
-    assert imported(path, "at", dates="ymd") == [(MIDNIGHT,)]
+    assert imported(path, "at", dates="ymd", zone="UTC") == [(MIDNIGHT,)]
 
 
 def test_the_option_epoch_applies_to_integers_of_a_parquet_file(tmp_path: Path) -> None:
@@ -154,8 +154,8 @@ def test_all_files_of_a_directory_are_read_although_their_columns_differ(directo
 def test_the_names_of_subdirectories_are_values_of_the_tables_types(directory: Path) -> None:
     part(directory / "id=1/Day=2026-03-14/shop=007/open=true/at=2026-03-14 00%3A00%3A00/part-0.parquet", price=[1.5])
     part(directory / "id=2/Day=__HIVE_DEFAULT_PARTITION__/shop=a%2Fb/open=false/part-0.parquet", price=[2.5])
-    assert imported(directory, "id", "day", "shop", "open", "at") == [(1, DAY, "007", True, MIDNIGHT),
-                                                                      (2, None, "a/b", False, None)]
+    assert imported(directory, "id", "day", "shop", "open", "at", zone="UTC") == [
+        (1, DAY, "007", True, MIDNIGHT), (2, None, "a/b", False, None)]
 
 
 def test_a_job_that_wrote_no_rows_leaves_no_file(directory: Path) -> None:
@@ -167,7 +167,7 @@ def test_sparks_timestamps_are_read_beyond_the_range_of_nanoseconds(directory: P
     rows = pa.table({"id": [1], "at": [end]}, metadata={"org.apache.spark.version": "3.5.0"})
     with parquet.ParquetWriter(directory / "part-0.parquet", rows.schema, use_deprecated_int96_timestamps=True) as out:
         out.write_table(rows)
-    assert imported(directory, "at") == [(end,)]
+    assert imported(directory, "at", zone="UTC") == [(end,)]
 
 
 @pytest.mark.parametrize(("entry", "words"), [

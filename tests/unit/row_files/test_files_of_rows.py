@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.time_zones import local_zone
 
 import kudu_storage.client as kudu
 from kudu_storage._native.columns.block import ColumnBlock
@@ -148,7 +149,8 @@ SAME: dict[str, tuple[str | bytes, str]] = {
 @pytest.mark.parametrize("what", SAME)
 def test_other_forms_of_the_same_file_give_the_same_rows(what: str, saved: Callable[..., Path]) -> None:
     content, name = SAME[what]
-    rows = read(saved(content, name))
+    with local_zone("UTC"):
+        rows = read(saved(content, name))
     if what == "other columns first":
         rows[1]["name"] = rows[1]["name"].replace(";", ",")
     assert rows == expected()

@@ -140,7 +140,7 @@ def test_a_value_of_a_model_may_take_on_the_type_of_its_field(pydantic, create):
 
     class Outer(Inner):
         id: UUID = str(ONE)
-        at: datetime.datetime = NOON.replace(tzinfo=None)
+        at: datetime.datetime = NOON.isoformat()
         ratio: float = float("nan")
         inner: dict[str, list[Inner]]
 
@@ -306,7 +306,7 @@ def test_a_transaction_reads_objects(create):
 
 
 def test_a_list_may_begin_with_a_time_and_its_format():
-    schema, record = schema_of({"at": "timestamp key", "n": "int8"}), [("14.03.2026", "%d.%m.%Y"), 1]
+    schema, record = schema_of({"at": "timestamp key", "n": "int8"}), [("14.03.2026Z", "%d.%m.%Y%z"), 1]
     assert schema.new_row(record).values == schema.new_row(["2026-03-14", 1]).values
     with pytest.raises(TypeError, match="a list of rows"):
         schema.new_row([("2026-03-14", 1)])

@@ -161,14 +161,14 @@ def test_a_row_that_fails_is_named_by_its_key(create):
         tablet.scan(columns=["id", "code"]).to_objects(create_model("Other", code=list))
 
 
-def test_a_local_time_is_warned_of_unless_its_field_is_naive(create, monkeypatch):
+def test_a_local_time_is_refused_unless_its_field_is_naive(create, monkeypatch):
     tablet = create({"id": "int64 key", "at": "timestamp"})
     makers = (dataclasses.make_dataclass, NamedTuple, lambda name, fields: create_model(name, **dict(fields)))
     for make in makers:
         for offset in 0, 18_000:
             monkeypatch.setattr(time, "timezone", offset)
             monkeypatch.setattr(time, "altzone", offset)
-            with pytest.warns(UserWarning, match="field 'at'") if offset else contextlib.nullcontext():
+            with pytest.raises(InvalidArgument, match=r"'at'.*no time zone") if offset else contextlib.nullcontext():
                 tablet.upsert(make("Visit", [("id", int), ("at", datetime.datetime)])(id=1, at=NOON))
         naive = make("Visit", [("id", int), ("at", pydantic.NaiveDatetime | None)])
         tablet.upsert(visit := naive(id=1, at=NOON))

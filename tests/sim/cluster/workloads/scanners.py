@@ -17,7 +17,7 @@ from sim.cluster.workloads.users import User
 READ_MODES = ("latest", "snapshot", "read_your_writes")
 _OWN_WRITES = ("snapshot", "read_your_writes")       # Any replica then shows the client's writes.
 _SELECTIONS = ("leader", "closest", "first")
-_TIME_FORMAT = "%Y-%m-%d %H:%M:%S.%f"
+_TIME_FORMAT = "%Y-%m-%d %H:%M:%S.%f%z"
 
 
 class Options(NamedTuple):
