@@ -1,4 +1,4 @@
-"""The bugs of version 0.2.0 and of blind_bugs.toml, as replacements in today's source. bug_hunt.py searches for each.
+"""The bugs of earlier releases and of blind_bugs.toml, as replacements in today's source. bug_hunt.py hunts them.
 
 They measure the simulation: no workload, fault or check may be written for one of them in particular.
 """
@@ -47,6 +47,8 @@ _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column f
         blocks_of_ids = scan_view(rows.view, RowLayout(rows.schema.project(names)), rows.latest())
         rows._auto_counter = max(map(highest_number, blocks_of_ids), default=0)
 """))
+_bug("unconditional_statements", "A statement writes the rows that it has read, even if they have changed since.",
+     ("kudu_storage/table/row_changes.py", "[] if op is RowOp.INSERT else self._columns", "[]"))
 _bug("second_cluster", "Empty masters take one that is opening its catalog for empty, and it accepts their group.",
      ("kudu_servers/master/survey.py", "if not one.is_empty and one.config is None and", "if False and"),
      ("kudu_servers/master/joining.py", "any(one.term for one in survey.masters)", "False"),

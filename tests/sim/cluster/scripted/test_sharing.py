@@ -239,3 +239,4 @@ def test_a_shared_tablet_applies_each_write_once(seed):
     machine.check_events()
     with TabletUser.open(machine.path, machine.durability) as tablet:
         machine.history.check_rows(users.names_in(tablet))
+        machine.history.ladder.check(tablet)

@@ -5,6 +5,8 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass
 
+from support.models.ladder import Ladder
+
 _AFTERMATH_S = 0.1      # An error that a full disk has caused may reach a call that began so much later.
 
 
@@ -33,7 +35,7 @@ class History:
     def __init__(self):
         self.writes: dict[str, Write] = {}      # by their first names, in the order in which they began
         self.acknowledged_names, self.refused_names = [], set()
-        self.last_index = 0
+        self.last_index, self.ladder = 0, Ladder()
         self.consumers = defaultdict(Consumer)
         self.served_at_s = defaultdict(float)   # by writer, when its latest acknowledged write began
         self._names, self._indexes = {}, {}     # of all entries that were acknowledged or read
@@ -72,6 +74,9 @@ class History:
 
     def refused(self, at_s, names):
         self.refused_names.update(names)
+
+    def climbing(self, at_s, *values):
+        self.ladder.report(*values)
 
     # -- reads ---------------------------------------------------------------------------------------------------------
     def read(self, at_s, index, name):

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import logging
 import random
@@ -11,6 +12,7 @@ import time
 import traceback
 
 import pytest
+from support.models.ladder import Climber
 from support.models.mirror import Mirror
 
 import kudu_storage.client as kudu
@@ -211,12 +213,13 @@ class LogUser(User):
 class TabletUser(User):
     """A write that is applied twice fails with RowExists. Some repeat one row, and only that one must be rejected."""
 
-    _acknowledged_name = _acknowledged_value = _counted = None
+    _acknowledged_name = _acknowledged_value = _counted = _climber = None
 
     @staticmethod
     def open(path, durability):
         builder = kudu.schema_builder()
         builder.add_column("name").type(kudu.string).nullable(False).primary_key()
+        builder.add_column("level", kudu.int64)
         builder.add_column("filler", kudu.string)
         builder.add_column("count", kudu.int64)
         return Tablet.open(path, create=builder.build(), shared=True, durability=durability, evolve=True)
@@ -225,7 +228,7 @@ class TabletUser(User):
         tablet_service._PART_BYTES = log_service._PART_BYTES = self.rng.choice([1, 1 << 20])
         others = self.rng.sample([self.scan_slowly, self.follow_changes, self.read_log, self.add_column], 2)
         return [*((self.insert, writer) for writer in WRITERS),
-                *((task,) for task in (self.scan, self.overwrite, self.hold, self.count, *others))]
+                *((task,) for task in (self.scan, self.overwrite, self.hold, self.count, self.climb, *others))]
 
     def insert(self, writer):
         if not self.writes:
@@ -307,6 +310,13 @@ class TabletUser(User):
                     row["count"] = count
         assert tablet.get(key)["count"] == row["count"], "a conditional write is lost or applied twice"
         self._counted = key, row["count"]
+
+    def climb(self):
+        """Run statements on rows that all processes share."""
+        if self.writes:
+            report = functools.partial(self.events.add, "climbing")
+            self._climber = self._climber or Climber(self.shared, self.rng, report)
+            self._climber.step()
 
     def scan_slowly(self):
         """A scan keeps its snapshot, its order and its limit across takeovers."""
