@@ -72,6 +72,7 @@ class Database:
         self.root.execute("SET GLOBAL TimeZone = 'UTC'")
         self.stored_names: dict[str, str] = {}      # see TableNames
         self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
+        self.has_chosen_zone = False                # whether a statement has set the global TimeZone
         self.definitions = Definitions(self.root)
         self.spare_cursors = SpareCursors()
 
@@ -133,6 +134,7 @@ class SqlConnection:
         self._database, self._catalog, self._at = database, catalog, at
         self._strings_as_binary = strings_as_binary
         self._is_default_own = True             # see writes.Scope
+        self._has_own_zone = False              # whether a statement has set this connection's TimeZone
         self._names = TableNames(database.stored_names)
         self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
         self._views = self._cursor.views
@@ -286,6 +288,10 @@ class SqlConnection:
     def _time_zone(self) -> str:
         return str(self._connection.sql("SELECT current_setting('TimeZone')").fetchall()[0][0])
 
+    def _has_chosen_zone(self, script: Script) -> bool:
+        """Whether the user has said what a time without a zone means, before the script or in it."""
+        return self._has_own_zone or self._database.has_chosen_zone or any(map(_sets_zone, script))
+
     def _databases_and_schemas(self) -> list[str]:
         rows = self._connection.sql("SELECT database_name, schema_name FROM duckdb_schemas()").fetchall()
         return [name for row in rows for name in row]
@@ -394,6 +400,11 @@ class SqlConnection:
         elif kinds & {Kind.COMMIT, Kind.ROLLBACK}:
             self._end_transaction()
         self._is_default_own = scope.is_default_own
+        for statement in filter(_sets_zone, script):
+            if "global" in statement.words:
+                self._database.has_chosen_zone = "reset" not in statement.words
+            else:
+                self._has_own_zone = "reset" not in statement.words
         for write in writes:
             if write.verb == "create":
                 self._shadowed.add(fold(write.target[-1]))
@@ -454,6 +465,10 @@ class SqlConnection:
                             for position, column in enumerate(column_names(source.schema), first))
         self._connection.register(name, rows.project(columns))
         return scanned
+
+
+def _sets_zone(statement: SqlStatement) -> bool:
+    return statement.kind in (Kind.SETTING, Kind.CALL) and fold(".".join(statement.subject)) == "timezone"
 
 
 def _schema_of(view: Any) -> Schema:

@@ -16,7 +16,7 @@ from kudu_storage.query.ddl import CreateTable, DdlResult, Listing, Statement, p
 from kudu_storage.query.ddl.names import find_name
 from kudu_storage.query.ddl.refusals import may_be_refused
 from kudu_storage.query.dml.parser import Change, Insert, parse_dml
-from kudu_storage.query.dml.placeholders import combined, values_by_name
+from kudu_storage.query.dml.placeholders import combined, values_by_name, with_zones_checked
 from kudu_storage.query.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.query.row_stream import add_outcome
 from kudu_storage.query.row_writer import RowWriter
@@ -26,6 +26,7 @@ from kudu_storage.query.sql_text import Kind, Script, SqlStatement, fold, litera
 from kudu_storage.query.sql_text.columns import description_of
 from kudu_storage.query.sql_text.script import TRANSACTION_KINDS
 from kudu_storage.query.writes import OWN_SCHEMAS
+from kudu_storage.schema.plain_values import is_local_time_utc
 from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ class Dispatcher:
         As in DuckDB, the values belong to the last statement. With `is_many`, that runs once for each set in them.
         """
         script = script_of(query)
+        if values is not None and not is_local_time_utc() and not self._connection._has_chosen_zone(script):
+            values = with_zones_checked(values)
         if not is_many and has_nanoseconds(values) and script.statements and script.statements[-1].kind is Kind.QUERY:
             script = self._with_exact_times(script, values)
         if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) for one in script) and not (

@@ -3,12 +3,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from datetime import datetime
 from itertools import islice
 from typing import Final
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.sql_text import fold
+from kudu_storage.schema.plain_values import NO_ZONE, ZONE_ADVICE
 
 _COMBINED_SETS_MAX: Final = 256
 
@@ -28,6 +30,17 @@ def values_by_name(placeholders: Set[str], values: object) -> dict[str, object]:
     if unused := named.keys() - placeholders:
         raise InvalidArgument(f"the statement has no placeholder for parameter {min(unused)}")
     return named
+
+
+def with_zones_checked(values: object) -> object:
+    """Return parameters of any form. Raises InvalidArgument for a time without a zone."""
+    if isinstance(values, datetime) and values.tzinfo is None and datetime.min < values < datetime.max:
+        raise InvalidArgument(f"the parameter {values!r} {NO_ZONE}",
+                              advice=f"{ZONE_ADVICE}; or SET TimeZone to the zone of such times")
+    if isinstance(values, list | tuple | Mapping):
+        for value in values.values() if isinstance(values, Mapping) else values:
+            with_zones_checked(value)
+    return map(with_zones_checked, values) if isinstance(values, Iterator) else values
 
 
 def combined(statement: Insert | Change, value_sets: Iterable[dict[str, object]],

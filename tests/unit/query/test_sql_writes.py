@@ -5,6 +5,7 @@ import contextlib
 import datetime
 import random
 import re
+import time
 from decimal import Decimal
 
 import pytest
@@ -160,6 +161,31 @@ def test_sets_of_parameters_take_effect_in_order(tablet, connection):
     connection.executemany("update t set n = n + ? where id = 3", [[1], [2]])
     connection.executemany("insert into t (id) values ((select max(id) from t) + ?)", [[1], [1]])
     assert rows_of(tablet) == [A, B, (3, None, 602), (4, None, 7), (5, None, 7)]
+
+
+def test_a_naive_parameter_is_refused_until_its_zone_is_known(typed, monkeypatch):
+    def refused():
+        for run in (lambda: sql.execute("select ?", [naive]), lambda: sql.sql("select $a", params={"a": [naive]}),
+                    lambda: sql.cursor().execute(write, [naive]), lambda: sql.executemany(write, iter([[naive]]))):
+            with pytest.raises(InvalidArgument, match=r"no time zone.*astimezone.*SET TimeZone"):
+                run()
+
+    def stored(script, value):
+        sql.execute(f"{script}; {write}", [value])
+        return typed.get(99)[typed.schema.find("at")]
+
+    naive, write = NOON.replace(tzinfo=None), 'upsert into t (id, "at") values (99, ?)'
+    with SqlConnection(Database(), TabletCatalog(typed), None, writable=True) as sql:
+        for name in ("timezone", "altzone"):
+            monkeypatch.setattr(time, name, 0)
+        assert stored("", naive) == NOON
+        monkeypatch.setattr(time, "timezone", 18_000)
+        refused()
+        assert stored("", NOON) == stored("set time zone 'UTC'", naive) == stored("", naive) == NOON
+        sql.execute("reset TimeZone")
+        refused()
+        sql.cursor().execute("set global TimeZone = 'Asia/Tokyo'")
+        assert stored("", naive.replace(hour=21)) == NOON
 
 
 def test_a_write_neither_leaves_nor_discards_an_unfinished_result(connection):
