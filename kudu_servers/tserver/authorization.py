@@ -5,6 +5,7 @@
  A2  A column counts as read if the scan projects it, filters by it or is ordered by it. A row count reads all columns.
  A3  Only a scan's first RPC is checked. Its scanner then belongs to that user.
  A4  A write with an expectation or an increment returns stored values, so it counts as reading all columns.
+     A statement's write reads only the columns that it expects.
  A5  Unless the flag is given, it is on while a master has a policy. A server that authenticates its clients serves only
      superusers and servers until it knows that, and while it cannot verify tokens.
 May not touch: files. Runs on the event loop.
@@ -26,7 +27,7 @@ from kudu_storage.local_replica.replicated import Proposal
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message, wrapped
-from kudu_storage.table.wire_conditions import ONLY_ATOMIC
+from kudu_storage.table.wire_conditions import ONLY_ATOMIC, parse_expected_rows
 
 ENFORCES: Final = "tserver_enforce_access_control"
 _RENEW: Final = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN
@@ -54,11 +55,12 @@ class TableAccess:
 
     def check_write(self, request: Request, write: Proposal, tablet: ReplicatedTablet) -> None:
         """Check the token, or raise CallRefused. Each operation is checked later, when the rows are decoded."""
-        may = self._privilege(request, parse_message(pb.WriteRequestPB, request), tablet)
+        may = self._privilege(request, asked := parse_message(pb.WriteRequestPB, request), tablet)
         if not (may.insert_privilege or may.update_privilege or may.delete_privilege):
             raise _refused("not authorized to write: the user has none of the privileges INSERT, UPDATE and DELETE",
                            RpcCode.FATAL_UNAUTHORIZED)
-        if write.conditions not in (None, ONLY_ATOMIC) and not _may_read_all(may, tablet):
+        if write.conditions not in (None, ONLY_ATOMIC) and not _may_read_all(may, tablet) \
+                and not _expects_only(_readable(may, tablet), asked, write):
             raise _refused("conditional writes and increments need the privilege to scan all columns",
                            RpcCode.FATAL_UNAUTHORIZED)
         write.forbidden = ((0 if may.insert_privilege else _INSERTS) | (0 if may.update_privilege else _UPDATES)
@@ -98,9 +100,7 @@ class TableAccess:
         may = self._privilege(request, asked, tablet)
         if may.scan_privilege:
             return
-        columns = tablet.superblock.schema.columns
-        ids = {column_id for column_id, column in may.column_privileges.items() if column.scan_privilege}
-        allowed = {column.name for column in columns if column.id in ids}
+        columns, allowed = tablet.superblock.schema.columns, _readable(may, tablet)
         for read, reason in (_split_by if request.method == "SplitKeyRange" else _scanned)(asked, columns):
             if denied := read - allowed:
                 raise _refused(f"not authorized to {request.method}: {reason}the user lacks the privilege SELECT on "
@@ -137,9 +137,20 @@ def withheld(service: Service, access: Access, why: str) -> Service:
 
 
 def _may_read_all(may: pb.TablePrivilegePB, tablet: ReplicatedTablet) -> bool:
-    return may.scan_privilege or all(
-        column.id in may.column_privileges and may.column_privileges[column.id].scan_privilege
-        for column in tablet.superblock.schema.columns)
+    return may.scan_privilege or len(_readable(may, tablet)) == len(tablet.superblock.schema.columns)
+
+
+def _readable(may: pb.TablePrivilegePB, tablet: ReplicatedTablet) -> set[str]:
+    """Return the columns that have a privilege of their own to be scanned."""
+    ids = {column_id for column_id, column in may.column_privileges.items() if column.scan_privilege}
+    return {column.name for column in tablet.superblock.schema.columns if column.id in ids}
+
+
+def _expects_only(names: set[str], asked: pb.WriteRequestPB, write: Proposal) -> bool:
+    """Whether the write is a statement's, and its verdicts can show only these columns."""
+    expected = parse_expected_rows(write.conditions)
+    allowed = {place for place, column in enumerate(asked.schema.columns) if column.name in names}
+    return expected is not None and allowed.issuperset(expected.columns)
 
 
 def _scanned(asked: pb.NewScanRequestPB, columns: Sequence[pb.ColumnSchemaPB]) -> Iterator[tuple[set[str], str]]:

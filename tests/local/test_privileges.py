@@ -20,10 +20,15 @@ from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotAuthorized
 pytestmark = pytest.mark.slow
 FULL_POLICY = POLICY + """
 [grants.some_columns]
-users = ["analyst"]
+users = ["analyst", "editor"]
 tables = ["db.*"]
 actions = ["select"]
 columns = ["id", "n*"]
+
+[grants.edit]
+users = ["editor"]
+tables = ["db.*"]
+actions = ["update"]
 
 [grants.load]
 users = ["loader"]
@@ -155,6 +160,15 @@ def test_writes_that_return_stored_values_need_select_too(cluster, table):
         for row in ((2, 9, 50), (2, 8, 60)):
             write(seen, seen.new_upsert(row))
     assert table.increment(1, {"salary": 1}) == {"salary": 100} and table.get(2)["salary"] == 50
+
+
+def test_a_statement_needs_select_only_on_the_columns_that_it_reads(cluster, table, monkeypatch):
+    with connect(cluster, "editor") as editor:
+        seen = editor.table("db.t")
+        assert seen.update_where(seen["n"] < 2, {"salary": 1}) == 2
+        # The server checks the write by itself, here after another user's scan.
+        monkeypatch.setattr(type(seen), "_scan_keys", lambda _, change, timeout: table.scan(None, change.read.names))
+        assert is_refused(lambda: seen.update_where(seen["salary"] > 0, {"n": 9}))
 
 
 def test_lists_and_errors_reveal_only_what_the_user_may_see(cluster, table):
