@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from support.commands import refusal, run_ours, succeeds
+from support.commands import run_ours, succeeds
 from support.files.encryption import (
     KEY,
     MARKER,
@@ -141,8 +141,9 @@ def test_a_kms_gets_the_ticket_of_the_user_or_of_the_keytab(tmp_path: Path) -> N
 
 
 def test_a_command_formats_with_the_default_provider_only_if_it_is_named() -> None:
-    assert DEFAULT in refusal("fs", "format", "server", "--encrypt_data_at_rest")
-    assert run_ours("fs", "format", "server", "--encrypt_data_at_rest", DEFAULT).returncode == 0
+    refused = run_ours("fs", "format", "--fs_wal_dir=server", "--encrypt_data_at_rest")
+    assert refused.returncode == 2 and DEFAULT in refused.stderr
+    assert run_ours("fs", "format", "--fs_wal_dir=server", "--encrypt_data_at_rest", DEFAULT).returncode == 0
     for command in "check", "rotate_key":
         assert run_ours("fs", command, "server", "--encrypt_data_at_rest").returncode == 0
 

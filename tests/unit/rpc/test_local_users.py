@@ -107,6 +107,19 @@ async def test_a_standalone_server_keeps_kudus_rule(tmp_path):
         await asyncio.to_thread(check_stranger, True, f"port={master.address}")
 
 
+@pytest.mark.as_root
+@pytest.mark.real_time
+@pytest.mark.parametrize(("own", "trusts_neighbor"), [("100.64.0.1", True), ("11.0.0.1", False)])
+def test_the_neighbors_of_a_public_address_are_not_trusted(own, trusts_neighbor):
+    """The address is on the loopback interface of a new network namespace, and nothing is sent."""
+    program = f"""
+from kudu_storage.rpc.negotiation import is_trusted, trusted_subnets
+print([is_trusted(host, trusted_subnets()) for host in ("{own}", "{own}0")])"""
+    printed = subprocess.check_output(["unshare", "--net", "sh", "-c", f'ip address add {own}/24 dev lo && "$@"', "sh",
+                                       sys.executable, "-c", program], text=True, timeout=120)
+    assert printed.strip() == str([True, trusts_neighbor])
+
+
 @contextmanager
 def connected(host="127.0.0.1", family=socket.AF_INET, source=None):
     """Yields the two ends of a connection, and what judges them."""
