@@ -40,7 +40,7 @@ from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
-from kudu_storage.embedded.write_path import write_request, write_row
+from kudu_storage.embedded.write_path import write_row
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -79,6 +79,7 @@ from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.history import checked_history_seconds
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+from kudu_storage.tablet.writes.requests import write_request
 from kudu_storage.tablet.writes.session import Session
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.options import (

@@ -12,24 +12,19 @@
 
 `write_row()` below takes these steps for a single row, and `SoleLeader.write_and_wait()` has steps 4 to 6.
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
-Sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
+Lists, statements, sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
 """
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
-from kudu_storage.errors import Unsupported
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import Condition, ExpectedRows, expected_rows_in, operations_at, values_of
+from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
-from kudu_storage.table.row_writes import Outcomes, RowRequest
-from kudu_storage.tablet.writes.leader import AnyLeader
-
-_LISTED_FAILURES_MAX: Final = 1000      # of one write, by an owner of release 0.7
 
 
 def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence[Any], condition: Condition | None,
@@ -48,32 +43,3 @@ def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence
     if written.failures:
         raise row_errors(schema, written.failures, kind, written.values)[0]
     return values_of(schema, written.values[0]) if condition is not None and written.values else None
-
-
-def write_request(leader: AnyLeader, operations: RowRequest, timeout_s: float | None) -> Outcomes:
-    """Take steps 4 to 7 for many rows. Raises the errors of a session's flush, but keeps nothing for a retry."""
-    batch, schema = operations.batch, operations.schema
-    batch.conditions = operations.conditions or None
-    try:
-        written = leader.write_and_wait(batch, timeout_s)
-    except Unsupported:
-        if (expected := expected_rows_in(operations.conditions)) is None:
-            raise
-        return _write_one_by_one(leader, operations, expected, timeout_s)
-    outcomes: Outcomes = {position: values_of(schema, cells) for position, cells in written.values.items()}
-    if failures := written.failures:
-        errors = row_errors(schema, failures, operations.kinds, written.values)
-        outcomes.update(zip((failure.number for failure in failures), errors, strict=True))
-    return outcomes
-
-
-def _write_one_by_one(leader: AnyLeader, operations: RowRequest, expected: ExpectedRows,
-                      timeout_s: float | None) -> Outcomes:
-    """Write a statement's rows through a shared tablet's owner of release 0.7, which refuses conditions in bulk."""
-    batch, outcomes = operations.batch, Outcomes()
-    for first in range(0, batch.count, _LISTED_FAILURES_MAX):
-        positions = range(first, min(first + _LISTED_FAILURES_MAX, batch.count))
-        part = RowRequest(batch.restored(len(positions), *operations_at(batch, positions)), operations.schema)
-        part.kinds, part.conditions = operations.kinds, expected.at(batch, positions).one_by_one(batch.client_schema)
-        outcomes.update((first + row, outcome) for row, outcome in write_request(leader, part, timeout_s).items())
-    return outcomes

@@ -2,7 +2,7 @@
 
 K1  The retention clock starts at the tablet's last write. It runs while the machine does, also if the tablet is closed.
 K2  It misses the time in which the machine is off, which looks like a jump of the wall clock. So a wall clock that is
-    ahead is doubted, and believed once it has stayed ahead for the rows' age, or for a day if that is longer. The rows
+    ahead is doubted, and trusted once it has stayed ahead for the rows' age, or for a day if that is longer. The rows
     that were written before the jump have then expired by either clock.
 K3  Each start of the machine counts as a tenth of that time, so rows also expire on machines that run only briefly.
 """
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _DOUBT_S_MIN: Final = 86_400.0
 _STARTS_IN_DOUBT: Final = 10
-# Of a step backwards that does not count, and of a gap that is believed where the clock cannot be continued.
+# Of a step backwards that does not count, and of a gap that is trusted where the clock cannot be continued.
 _TOLERANCE_S: Final = 60.0
 
 

@@ -12,12 +12,12 @@ from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.embedded.expiry.clock import ExpiryClock
 from kudu_storage.embedded.expiry.ttl import older_than
-from kudu_storage.embedded.write_path import write_request
 from kudu_storage.errors import KuduStorageError, SchemaMismatch, WaitTimeout
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
+from kudu_storage.tablet.writes.requests import write_request
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
 if TYPE_CHECKING:
