@@ -2,10 +2,10 @@
 
  L1  The serving process reads the replica's rows in the caller's thread, as an embedded tablet does.
  L2  Other processes ask this node's tablet server, which waits until it has their last write.
- L3  In any other case, such as a replica that is being copied or has other columns, the lookup is linearizable. That
-     path also raises all errors.
+ L3  In any other case, such as a replica that is being copied or has other columns, the lookup is a client's local one,
+     which prefers the leader. That path also raises all errors.
  L4  A range of keys is read only as in L1, and only if the known partitions cover it: another client of this process
-     may have added one and written to it. Otherwise it is linearizable.
+     may have added one and written to it. Otherwise it is read as in L3.
 """
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, COLUMN_PREDICATES, YOUR_WRITES, projection_of
-from kudu_storage.client.cluster.tablets import TabletMap, TabletServer
+from kudu_storage.client.cluster.tablets import TabletServer
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, LimitExceeded, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
@@ -143,7 +143,7 @@ class LocalReader:
             return []
         pruner = Pruner(known.partition_schema, implied_predicates(table.client_schema, keys))
         ids = [tablet.id for tablet in known.tablets if pruner.may_match(tablet.partition)]
-        if not readable.keys() >= set(ids) or any(pruner.may_match_range(*gap) for gap in _gaps(known)):
+        if not readable.keys() >= set(ids) or any(pruner.may_match_range(*gap) for gap in known.gaps):
             return []
         return [readable[one] for one in ids]
 
@@ -225,13 +225,6 @@ class _HomeLookup:
     def close(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
-
-
-def _gaps(known: TabletMap) -> list[tuple[bytes, bytes]]:
-    """Return the bounds of the ranges that have no partition. An empty bound is open."""
-    ranges = sorted({(tablet.partition.range_start, tablet.partition.range_end) for tablet in known.tablets})
-    starts, ends = [b"", *(end for _, end in ranges)], [*(start for start, _ in ranges), b""]
-    return [(start, end) for start, end in zip(starts, ends, strict=True) if start != end]
 
 
 def _columns(schema: Schema) -> Sequence[tuple[int | None, str]]:

@@ -15,21 +15,12 @@ from kudu_servers.node.group import Group
 from kudu_servers.node.home import Home
 from kudu_servers.node.settings import MEMORY_BYTES, Settings
 from kudu_servers.node.status import NodeStatus
-from kudu_servers.node.tables import (
-    LOCAL,
-    AsyncLocalTable,
-    AsyncNodeClient,
-    AsyncNodeTable,
-    Consistency,
-    LocalTable,
-    NodeClient,
-    NodeTable,
-    check_consistency,
-)
+from kudu_servers.node.tables import AsyncNodeClient, AsyncNodeTable, NodeClient, NodeTable
 from kudu_storage.background.blocking import to_the_end
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client
+from kudu_storage.client.cluster.consistency import Consistency, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.partitioning import Partitioning
@@ -165,7 +156,7 @@ class Node:
             partitioning: How a new table is split into tablets. By default it has one.
             version_column: A column whose value an upsert must raise in order to replace a row.
             evolve: Treat `create` as today's schema, and add the columns that the table lacks, as in `Tablet.open()`.
-            consistency: The default of the table's lookups; see `NodeTable.get()`.
+            consistency: The default of the table's lookups and scans; see `NodeTable.get()`.
             timeout: Seconds to wait for the group. None means no limit, with a warning every 30 seconds.
 
         Raises:
@@ -174,14 +165,13 @@ class Node:
             Timeout: The group was not available in time. The message says why.
         """
         wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
-        table_class = LocalTable if consistency == LOCAL else NodeTable
 
         @cache
         def opened() -> NodeTable:
             client = self.client
-            return table_class(client, self._run(lambda group: wanted.open(client, group, seconds(timeout))))
+            return NodeTable(client, self._run(lambda group: wanted.open(client, group, seconds(timeout))))
 
-        return table_class._deferred(opened) if self._home.awaits_fork else opened()
+        return (NodeTable._deferred(opened) if self._home.awaits_fork else opened())._with_consistency(consistency)
 
     async def async_client(self) -> aio.Client:
         """Return the group's asyncio client for the running event loop."""
@@ -199,7 +189,7 @@ class Node:
         wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
         client = await self.async_client()
         info = await self._with_group(lambda group: wanted.open(client, group, seconds(timeout)))
-        return (AsyncLocalTable if consistency == LOCAL else AsyncNodeTable)(client, info)
+        return AsyncNodeTable(client, info)._with_consistency(consistency)
 
     # -- the group -----------------------------------------------------------------------------------------------------
     def ready(self, timeout: Duration | None = None) -> None:
@@ -297,10 +287,10 @@ class _Wanted:
     partitioning: Partitioning | None
     version_column: str | None
     evolves: bool
-    consistency: str
+    consistency: Consistency
 
     def __post_init__(self) -> None:
-        check_consistency(self.consistency)
+        read_level(self.consistency, self.consistency)      # which checks it
         if self.schema is None and (self.partitioning is not None or self.evolves):
             raise InvalidArgument("partitioning and evolve need create")
 

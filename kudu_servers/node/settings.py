@@ -148,7 +148,7 @@ class Settings:
     def _common(self, known: Iterable[Any]) -> dict[str, Any]:
         given = {flag.name: self.flags[flag.name] for flag in known if flag.name in self.flags}
         private = {"trusted_subnets": SELF} if server_options(self.tls, self.insecure).is_private else {}
-        return {"log_force_fsync_all": True, **private, **given, **(mutual_tls_flags(self.tls) if self.tls else {})}
+        return {**private, **given, **(mutual_tls_flags(self.tls) if self.tls else {})}
 
     def _addresses(self, advertised: str, bound: str, web_offset: int) -> dict[str, Any]:
         web = {} if self.web_port is None else {"webserver_port": self.web_port + web_offset}

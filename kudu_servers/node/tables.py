@@ -1,18 +1,20 @@
-"""The client and its tables, with a node's defaults: strict values and linearizable lookups."""
+"""A node's clients, and their tables, whose local lookups read the node's own replicas."""
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, Final, Literal, Self
+from typing import Any, Final, Self
 
 from kudu_servers.node.home import Home
 from kudu_servers.node.local_reads import MISS, LocalReader
+from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.direct_calls import DirectCall, complete
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
@@ -20,53 +22,34 @@ from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.table import Table
 from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At
 from kudu_storage.table.result import Row
 
-Consistency = Literal["linearizable", "local"]
-LINEARIZABLE, LOCAL = "linearizable", "local"
-_TIMEOUT_S: Final = 30.0
-
-
-def check_consistency(consistency: object) -> None:
-    if consistency not in (LINEARIZABLE, LOCAL):
-        raise InvalidArgument(f'consistency must be "linearizable" or "local", not {consistency!r:.80}')
+_LOCAL: Final = ReadLevel.LOCAL
 
 
 class _Lookups(OpenTable):
     """What the blocking and the asyncio table share."""
 
-    consistency = LINEARIZABLE
-    """The default of the table's lookups."""
-
     @cached_property
     def _local(self) -> LocalReader:
         return LocalReader(self.client, self.client.home.replicas, self._keys, waits=isinstance(self, Table))
 
-    def _is_local(self, at: At, linearizable: bool, consistency: str | None) -> bool:
-        if consistency is None:
-            return self.consistency == LOCAL and at is None and not linearizable
-        check_consistency(consistency)
-        if at is not None or (linearizable and consistency == LOCAL):
-            raise InvalidArgument(f"consistency={consistency!r} cannot be combined with "
-                                  f"{'linearizable=True' if at is None else '`at`'}")
-        return consistency == LOCAL and isinstance(self.client, _NodeClient)    # An unpickled table has no node.
+    def _is_here(self, level: ReadLevel) -> bool:
+        return level is _LOCAL and isinstance(self.client, _NodeClient)     # An unpickled table has no node.
 
-    def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, linearizable: bool,
-              consistency: str | None) -> list[Row | None] | DirectCall[list[Row | None]]:
+    def _find_here(self, keys: Iterable[Any],
+                   timeout: Duration | None) -> list[Row | None] | DirectCall[list[Row | None]]:
         """Return the rows if this process has them, or else the call that gets them."""
-        cluster = self.client.cluster
-        if not self._is_local(at, linearizable, consistency):
-            return self._lookup(cluster, keys, at, timeout, linearizable or at is None)
-        keys = list(values_in(keys, "keys", "get_many([key])", self._keys.names))
+        cluster, keys = self.client.cluster, list(values_in(keys, "keys", "get_many([key])", self._keys.names))
         rows: list[Row | None] = self._local.get_many(cluster, keys)
         return rows if rows is not MISS else self._local.by_rpc(
-            cluster, self.client.home.tserver, keys, self._lookup(cluster, keys, None, timeout, True))
+            cluster, self.client.home.tserver, keys, self._lookup(cluster, keys, None, timeout, _LOCAL))
 
 
 class NodeTable(_Lookups, Table):
-    """A table of a `Node`. It is the client's `Table`, but lookups are linearizable."""
+    """A table of a `Node`. It is the client's `Table`, but a local lookup reads the node's own replica."""
 
     _open: Callable[[], NodeTable]
 
@@ -87,44 +70,29 @@ class NodeTable(_Lookups, Table):
         """The node's client in this process."""
         return self._open().client
 
-    def get(self, key: Any, *, at: At = None, timeout: Duration = _TIMEOUT_S, linearizable: bool = False,
+    def get(self, key: Any, *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
             consistency: Consistency | None = None) -> Row | None:
-        """Return the row with this primary key, or None.
+        """Return the row with this primary key, or None. The arguments are those of the client's `Table.get()`.
 
-        Args:
-            key: A value, a sequence of values, or a dict by column name.
-            at: An earlier hybrid time, or a datetime with a time zone.
-            timeout: The timeout in seconds.
-            linearizable: True is the same as consistency="linearizable".
-            consistency: With "linearizable", the row includes every write that was acknowledged on any node before the
-                call. With "local", it comes from this node's replica, which may lag but has the writes of this
-                process. That needs no RPC in the process that serves the node. The default is that of `Node.table()`.
+        With consistency="local", the row comes from this node's replica, which may lag but has the writes of this
+        process. That needs no RPC in the process that serves the node.
         """
-        if self._is_local(at, linearizable, consistency) and (row := self._local.get(key)) is not MISS:
+        level = read_level(self.consistency, consistency, at, linearizable)
+        if self._is_here(level) and (row := self._local.get(key)) is not MISS:
             return row      # type: ignore[no-any-return]
-        return self.get_many([key], at=at, timeout=timeout, linearizable=linearizable, consistency=consistency)[0]
+        return self._find([key], at, timeout, level)[0]
 
-    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = _TIMEOUT_S,
-                 linearizable: bool = False, consistency: Consistency | None = None) -> list[Row | None]:
-        """Like get(), for several keys: return a row or None for each, in the order given."""
-        found = self._find(keys, at, timeout, linearizable, consistency)
+    def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, level: ReadLevel) -> list[Row | None]:
+        if not self._is_here(level):
+            return super()._find(keys, at, timeout, level)
+        found = self._find_here(keys, timeout)
         return found if isinstance(found, list) else self.client._run_direct(found)
 
-    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                  timeout: Duration | None = _TIMEOUT_S, linearizable: bool = False,
-                  consistency: Consistency | None = None) -> list[Row]:
-        """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does.
-
-        `consistency` is as for `get()`, but only the process that serves the node reads a range from its own replicas.
-        Without `at`, the rows of different tablets may be from different moments.
-        """
-        arguments = lower, upper, after, prefix, limit, columns
-        if self._is_local(at, linearizable, consistency):
-            keys = self._key_ranges.range_of(arguments)
-            if (blocks := self._local.get_range(self._local.replicas_for(keys), keys, waits=True)) is not None:
-                return self._key_ranges.rows(keys.names, blocks, True)
-        return self._get_range(arguments, at, timeout, linearizable or at is None)
+    def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> list[ColumnBlock]:
+        if self._is_here(level) and (
+                blocks := self._local.get_range(self._local.replicas_for(keys), keys, waits=True)) is not None:
+            return blocks
+        return super()._find_range(keys, at, timeout, level)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _reopened, (self.client.settings, self.name, self.id)
@@ -133,43 +101,31 @@ class NodeTable(_Lookups, Table):
 class AsyncNodeTable(_Lookups, aio.Table):
     """A table of a `Node` for asyncio, with the defaults of `NodeTable`. A local lookup never waits for a disk."""
 
-    async def get(self, key: Any, *, at: At = None, timeout: Duration | None = _TIMEOUT_S, linearizable: bool = False,
+    async def get(self, key: Any, *, at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
                   consistency: Consistency | None = None) -> Row | None:
         """See `NodeTable.get()`."""
-        if self._is_local(at, linearizable, consistency) and (row := self._local.get(key)) is not MISS:
+        level = read_level(self.consistency, consistency, at, linearizable)
+        if self._is_here(level) and (row := self._local.get(key)) is not MISS:
             return row      # type: ignore[no-any-return]
-        return (await self.get_many([key], at=at, timeout=timeout, linearizable=linearizable,
-                                    consistency=consistency))[0]
+        return (await self._find([key], at, timeout, level))[0]
 
-    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration | None = _TIMEOUT_S,
-                       linearizable: bool = False, consistency: Consistency | None = None) -> list[Row | None]:
-        """Like get(), for several keys: return a row or None for each, in the order given."""
-        found = self._find(keys, at, timeout, linearizable, consistency)
+    async def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, level: ReadLevel) -> list[Row | None]:
+        if not self._is_here(level):
+            return await super()._find(keys, at, timeout, level)
+        found = self._find_here(keys, timeout)
         return found if isinstance(found, list) else await complete(found)
 
-    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                        timeout: Duration | None = _TIMEOUT_S, linearizable: bool = False,
-                        consistency: Consistency | None = None) -> list[Row]:
-        """See `NodeTable.get_range()`. A local range that is long or needs the disk is read in a thread."""
-        arguments = lower, upper, after, prefix, limit, columns
-        if self._is_local(at, linearizable, consistency):
-            keys = self._key_ranges.range_of(arguments)
+    async def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None,
+                          level: ReadLevel) -> list[ColumnBlock]:
+        """A local range that is long or needs the disk is read in a thread."""
+        if self._is_here(level):
             tablets = self._local.replicas_for(keys)
             blocks = self._local.get_range(tablets, keys, waits=False)
             if blocks is None and tablets:
                 blocks = await in_thread(lambda: self._local.get_range(tablets, keys, waits=True))
             if blocks is not None:
-                return self._key_ranges.rows(keys.names, blocks, True)
-        return await self._get_range(arguments, at, timeout, linearizable or at is None)
-
-
-class LocalTable(NodeTable):
-    consistency = LOCAL
-
-
-class AsyncLocalTable(AsyncNodeTable):
-    consistency = LOCAL
+                return blocks
+        return await super()._find_range(keys, at, timeout, level)
 
 
 class _NodeClient(BaseClient):

@@ -1,8 +1,8 @@
 """When a replica may serve the reads that are meant for the leader (kudu_storage/leader_reads.proto). Opens nothing.
 
+A linearizable read waits for a read barrier, unless the leader is the only voter. No clock is trusted for that.
 A leader that is cut off steps down only after ten seconds, because Kudu's followers are silent while they sync. Its
-successor may be elected after one election timeout, so from then on it sends such readers away. That only shortens the
-time in which their rows are stale: no clock is trusted, and a linearizable read waits for a read barrier.
+successor may be elected after one election timeout, so from then on it sends readers away, to look for that one.
 Runs on one loop's thread.
 """
 from __future__ import annotations
@@ -23,7 +23,7 @@ class LeaderGate:
 
     Attributes:
         open_until_s: Until this time of the loop, require_open() would pass if `member` leads. short_requests.pyx
-            reads both, so that a lookup runs no Python code here.
+            reads both.
     """
 
     def __init__(self, shared: Shared, member: Member) -> None:
@@ -31,6 +31,12 @@ class LeaderGate:
         self.open_until_s = -math.inf
         self._loop, self._now_us = shared.loop, shared.member_clock.now_us
         self._heartbeats = shared.heartbeats
+        self._state = member.raft.state     # Only its configs are read, which stay current.
+
+    @property
+    def needs_barrier(self) -> bool:
+        """Whether another leader could exist. The only voter has all writes once it has caught up (read_gate.G2)."""
+        return len(self._state.configs.active.voters) > 1
 
     def require_open(self) -> None:
         """Raise TabletRefusal unless the replica leads, and has heard from a majority within an election timeout."""

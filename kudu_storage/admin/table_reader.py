@@ -1,7 +1,7 @@
 """Reads all rows of a table for a command, several tablets at a time, and reports each tablet when it is done.
 
  T1  The scanners on the servers stay open however long the reader pauses between blocks: its output may go to a pager.
- T2  A snapshot scan reads all tablets at one timestamp, which the first server chooses.
+ T2  A snapshot scan reads all tablets at one timestamp, as in cluster/table_scan.A1.
 """
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from typing import TYPE_CHECKING
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
-from kudu_storage.client.cluster.table_scan import tablets_with_matches
+from kudu_storage.client.cluster.table_scan import hear_from_leaders, tablets_with_matches
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import (
     AT_SNAPSHOT,
     BATCH_BYTES,
     BATCH_BYTES_MAX,
-    CLOSEST_REPLICA,
     LATEST,
+    LEADER_ONLY,
     ScanSpec,
     TabletScan,
 )
@@ -47,11 +48,10 @@ class Wanted:
     at_once: int = 2                            # tablets
     by_key: bool = False
     cache_blocks: bool = True
-    selection: int = CLOSEST_REPLICA
+    selection: int = LEADER_ONLY
     read_mode: int = LATEST
     snapshot: int | None = None                 # a hybrid time, for AT_SNAPSHOT; None: now
-    prefers_leader: bool = True                 # for LATEST, because a follower may lack rows
-    rechecks: bool = False                      # as in ScanSpec
+    level: ReadLevel = ReadLevel.CONFIRMED
 
     def spec(self, table: TableInfo, timeout_s: float) -> ScanSpec:
         """Return the scan's specification. Raises ClusterError for an unknown column."""
@@ -64,8 +64,8 @@ class Wanted:
             schema if self.columns is None else schema.project(list(self.columns)), self.predicates,
             read_mode=AT_SNAPSHOT if self.by_key else self.read_mode, snapshot=self.snapshot,
             by_key=self.by_key, cache_blocks=self.cache_blocks, selection=self.selection, timeout_s=timeout_s,
-            prefers_leader=self.prefers_leader and self.read_mode == LATEST, rechecks=self.rechecks,
-            batch_bytes=BATCH_BYTES if self.batch_bytes is None else min(self.batch_bytes, BATCH_BYTES_MAX))
+            batch_bytes=BATCH_BYTES if self.batch_bytes is None else min(self.batch_bytes, BATCH_BYTES_MAX),
+            level=self.level)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,12 +84,11 @@ class TableReading:
 
     def __init__(self, cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet],
                  at_once: int) -> None:
-        self.table, self.spec = table, spec
+        self._cluster, self.table, self.spec = cluster, table, spec
         scans = ((tablet, Metrics()) for tablet in tablets)
         refusing: set[str] = set()
         self._waiting = deque((TabletScan(cluster, table, tablet, spec, metrics, refusing), metrics)
                               for tablet, metrics in scans)
-        self.maybe_stale: list[str] = []            # ids of the tablets whose latest rows came from a follower
         self._open: set[TabletScan] = set()
         self._shares_snapshot = spec.read_mode == AT_SNAPSHOT and spec.snapshot is None
         self._at_once = at_once
@@ -108,7 +107,9 @@ class TableReading:
         tasks: list[asyncio.Task[None]] = []
         try:
             if self._shares_snapshot and self._waiting:
-                first = self._waiting[0][0]
+                first, *others = (scan for scan, _ in self._waiting)
+                if self.spec.needs_leaders_time:
+                    await hear_from_leaders(self._cluster, self.table, self.spec, [scan.tablet for scan in others])
                 self._open.add(first)
                 await first.open()
                 for scan, _ in self._waiting:
@@ -136,8 +137,6 @@ class TableReading:
                 blocks += 1
                 await self._found.put(block)
             self._open.discard(scan)
-            if self.spec.read_mode == LATEST and scan.server != scan.tablet.leader:
-                self.maybe_stale.append(scan.tablet.id)
             await self._found.put(TabletRead(scan.tablet.id, rows, blocks, clock() - began, metrics.totals))
 
 

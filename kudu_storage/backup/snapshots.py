@@ -23,7 +23,10 @@ from kudu_storage.changes.rounds import newest_column_id
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.table_scan import hear_from_leaders
+from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.schema.schema import Schema
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -101,6 +104,7 @@ async def take_snapshots(cluster: Cluster, tables: Sequence[TableInfo], timeout_
             versions.append(await schema_version_of(cluster, table, deadline))
             await cluster.catalog.until_altered(table.id, deadline)
             maps.append(await cluster.locations.map_of(table, deadline, newer_than=asyncio.get_running_loop().time()))
+            await hear_from_leaders(cluster, table, ScanSpec(Schema(()), timeout_s=timeout_s), maps[-1].tablets)
         to_ms = await _next_millisecond(cluster, [tablet for before in maps for tablet in before.tablets], deadline)
         snapshots = []
         for table, version, before in zip(tables, versions, maps, strict=True):

@@ -25,6 +25,7 @@ from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
 from kudu_storage.client.cluster.merged_scan import MergedScan
@@ -38,6 +39,7 @@ from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
+from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration, duration_seconds
@@ -47,11 +49,11 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
-from kudu_storage.table.key_ranges import RangeArguments
+from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.result import Row
+from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
@@ -166,9 +168,9 @@ class Client(BaseClient):
         return await self._tablet_servers()
 
     # -- tables --------------------------------------------------------------------------------------------------------
-    async def table(self, name: str) -> Table:
-        """Open a table by name. Raises KuduNotFound if it does not exist."""
-        return await self.open_table(name)
+    async def table(self, name: str, *, consistency: Consistency = "linearizable") -> Table:
+        """Open a table by name, with a default for its reads (see `Table.get()`). Raises KuduNotFound."""
+        return (await self.open_table(name))._with_consistency(consistency)
 
     async def open_table(self, name: str, table_id: str | None = None) -> Table:
         """Open a table by `table_id` if that is given, otherwise by name. A rename does not change the ID."""
@@ -309,22 +311,56 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:
         return self.scan(change.predicates, change.read.names)._for_change(timeout)._batches(lambda block: block)
 
-    async def _get_many(self, keys: Iterable[Any], at: At, timeout: Duration | None,
-                        linearizable: bool) -> list[Row | None]:
-        return await complete(self._lookup(self.client.cluster, keys, at, timeout, linearizable))
-
-    async def _get_range(self, arguments: RangeArguments, at: At, timeout: Duration | None,
-                         linearizable: bool) -> list[Row]:
-        keys = self._key_ranges.range_of(arguments)
-        blocks = await self._range_lookup(self.client.cluster, keys, at, timeout, linearizable)
-        return self._key_ranges.rows(keys.names, blocks, at is None)
-
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
-        return type(self)(self.client, await self._add_missing_columns(self.client.cluster, columns, timeout))
+        info = await self._add_missing_columns(self.client.cluster, columns, timeout)
+        return type(self)(self.client, info)._with_consistency(self.consistency)
 
-    def scanner(self) -> Scanner:
-        """Create a scanner for the table."""
-        return Scanner(self)
+    async def get(self, key: Any, *, at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
+                  consistency: Consistency | None = None) -> Row | None:
+        """Return the row with this primary key, or None. The arguments are those of the synchronous client."""
+        return (await self._find([key], at, timeout, read_level(self.consistency, consistency, at, linearizable)))[0]
+
+    async def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration | None = 30.0,
+                       linearizable: bool = False, consistency: Consistency | None = None) -> list[Row | None]:
+        """Return a row or None for each key, in the order given."""
+        return await self._find(keys, at, timeout, read_level(self.consistency, consistency, at, linearizable))
+
+    async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                        timeout: Duration | None = 30.0, linearizable: bool = False,
+                        consistency: Consistency | None = None) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order, as the synchronous client does."""
+        level = read_level(self.consistency, consistency, at, linearizable)
+        keys = self._key_ranges.range_of((lower, upper, after, prefix, limit, columns))
+        return self._key_ranges.rows(keys.names, await self._find_range(keys, at, timeout, level), at is None)
+
+    async def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = 30.0,
+                                 linearizable: bool = False, consistency: Consistency | None = None) -> Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        row = await self.get(key, at=at, timeout=timeout, linearizable=linearizable, consistency=consistency)
+        return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
+
+    async def contains(self, key: Any, *, at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
+                       consistency: Consistency | None = None) -> bool:
+        """Return whether a row with this primary key exists."""
+        row = await self.get(key, at=at, timeout=timeout, linearizable=linearizable, consistency=consistency)
+        return row is not None
+
+    async def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, level: ReadLevel) -> list[Row | None]:
+        return await complete(self._lookup(self.client.cluster, keys, at, timeout, level))
+
+    async def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None,
+                          level: ReadLevel) -> list[ColumnBlock]:
+        return await self._range_lookup(self.client.cluster, keys, at, timeout, level)
+
+    def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
+        """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
+        return Scanner(self, self._scan_spec(consistency))
+
+    async def count(self, at: At = None, *, consistency: Consistency | None = None) -> int:
+        """Return the number of rows, now or at an earlier time."""
+        scanner = Scanner(self, self._scan_spec(consistency, at))
+        return await (scanner if at is None else scanner.set_snapshot(hybrid_time_of(at))).count()
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
                 poll_interval: Duration = 0.5) -> AsyncChangeStream:

@@ -18,6 +18,7 @@ from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.consistency import Consistency
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import DirectCall
 from kudu_storage.client.cluster.tables import TableInfo
@@ -251,9 +252,9 @@ class Client(BaseClient):
         """Restore a soft-deleted table by its ID, optionally under a new name."""
         self._admin(lambda deadline: self.cluster.catalog.recall(table_id, deadline, new_name=new_table_name))
 
-    def table(self, table_name: str) -> Table:
-        """Open a table by name. Raises KuduNotFound if it does not exist."""
-        return self.open_table(table_name)
+    def table(self, table_name: str, *, consistency: Consistency = "linearizable") -> Table:
+        """Open a table by name, with a default for its reads (see `Table.get()`). Raises KuduNotFound."""
+        return self.open_table(table_name)._with_consistency(consistency)
 
     def open_table(self, name: str, table_id: str | None = None) -> Table:
         """Open a table by `table_id` if that is given, otherwise by name. A rename does not change the ID."""

@@ -5,13 +5,15 @@ import contextlib
 import datetime
 from collections.abc import Coroutine, Hashable, Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.client.cluster.range_lookups import read_range
+from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
@@ -28,7 +30,6 @@ from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table import predicates
 from kudu_storage.table.key_ranges import KeyRanges, WantedRange
-from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
 
@@ -71,6 +72,9 @@ class OpenTable:
     """A table's metadata at the time it was opened."""
 
     client: Any
+
+    consistency: Consistency = "linearizable"
+    """The default of the table's lookups and scans."""
 
     def __init__(self, info: TableInfo) -> None:
         self.info = info
@@ -149,26 +153,29 @@ class OpenTable:
     def _keys(self) -> TableKeys:
         return TableKeys(self.info)
 
+    def _with_consistency(self, consistency: Consistency) -> Self:
+        read_level(consistency, consistency)        # which checks it
+        self.consistency = consistency
+        return self
+
+    def _scan_spec(self, consistency: Consistency | None, at: object = None) -> ScanSpec:
+        return ScanSpec(self.info.client_schema, level=read_level(self.consistency, consistency, at))
+
     def _lookup(self, cluster: Cluster, keys: Iterable[Any], at: int | datetime.datetime | None,
-                timeout: Duration | None, linearizable: bool) -> Lookup:
+                timeout: Duration | None, level: ReadLevel) -> Lookup:
         """Check the arguments of get_many() on the caller's thread, and return the work for the event loop."""
-        if linearizable:
-            require_latest(at)
         form = self._keys
         wanted = form.wanted(keys if type(keys) is list else values_in(keys, "keys", "get_many([key])", form.names))
-        return Lookup(cluster, form, wanted, _snapshot_time(at), required_timeout(timeout, "a lookup"), linearizable)
+        return Lookup(cluster, form, wanted, _snapshot_time(at), required_timeout(timeout, "a lookup"), level)
 
     @cached_property
     def _key_ranges(self) -> KeyRanges:
         return KeyRanges(self.info.schema, self.info.id)
 
     def _range_lookup(self, cluster: Cluster, keys: WantedRange, at: int | datetime.datetime | None,
-                      timeout: Duration | None, linearizable: bool) -> Coroutine[Any, Any, list[ColumnBlock]]:
+                      timeout: Duration | None, level: ReadLevel) -> Coroutine[Any, Any, list[ColumnBlock]]:
         """Like _lookup(), for get_range()."""
-        if linearizable:
-            require_latest(at)
-        return read_range(cluster, self.info, keys, _snapshot_time(at), required_timeout(timeout, "a lookup"),
-                          linearizable)
+        return read_range(cluster, self.info, keys, _snapshot_time(at), required_timeout(timeout, "a lookup"), level)
 
     async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
         deadline = Deadline(required_timeout(timeout, "an alteration"))

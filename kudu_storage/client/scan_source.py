@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.table_scan import TableScan, leave_no_room, tablets_with_matches
+from kudu_storage.client.cluster.table_scan import (
+    MAP_FRESH_S,
+    TableScan,
+    leave_no_room,
+    matching,
+    tablets_with_matches,
+)
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.scan_pass import ScanPass
 from kudu_storage.common.limits import MIB
@@ -50,8 +56,8 @@ class TableSource:
 
     def _scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
               rankings: Sequence[Ranking], at: ReadPoint) -> Iterator[ColumnBlock]:
-        spec = ScanSpec(self.schema.project(columns), tuple(predicates), read_mode=AT_SNAPSHOT, rechecks=True,
-                        batch_bytes=_BATCH_BYTES, rankings=rankings, limit=limit, by_key=self.table_id in at.ordered)
+        spec = ScanSpec(self.schema.project(columns), tuple(predicates), read_mode=AT_SNAPSHOT, limit=limit,
+                        batch_bytes=_BATCH_BYTES, rankings=rankings, by_key=self.table_id in at.ordered)
         if len(rankings) == 1 and not spec.doubtful(self.schema) \
                 and key_direction(self.schema, predicates, rankings[0]) == "ascending":
             # Kudu's servers ignore rankings, but can do this.
@@ -60,11 +66,13 @@ class TableSource:
 
     def _open(self, spec: ScanSpec, at: ReadPoint) -> ScanPass:
         with at.lock:
-            first, asked = None, []
-            while at.timestamp is None and (asked := self._tablets(spec, is_current=False) or self._tablets(spec)):
+            first, asked, client = None, [], self._table.client
+            if at.timestamp is None:        # The query may go on to tablets that this scan does not read.
+                client.run(_read_all_clocks(client, spec.timeout_s))
+            while at.timestamp is None and (asked := self._cached_tablets(spec) or self._tablets(spec)):
                 # The first server chooses the snapshot. Other tablets wait for that, so a long scan gets a probe.
                 is_probe = not _may_begin_alone(spec, asked)
-                first = self._pass(_probe_for(spec), asked[:1]) if is_probe else self._pass(spec, asked)
+                first = self._pass(_probe_for(spec), asked) if is_probe else self._pass(spec, asked)
                 try:
                     first.open(is_read_whole=not is_probe)
                     at.timestamp = first.scan.snapshot
@@ -90,11 +98,18 @@ class TableSource:
         return ScanPass(client, TableScan(client.cluster, self._table.info, spec, tablets=tablets,
                                           interleaved=spec.limits_each_tablet), gathers=True)
 
-    def _tablets(self, spec: ScanSpec, *, is_current: bool = True) -> list[Tablet]:
-        client = self._table.client
-        spec = replace(spec, needs_all_ranges=is_current)
-        return [tablet for tablet in client.run(tablets_with_matches(client.cluster, self._table.info, spec))
-                if self._tablet_id in (None, tablet.id)]
+    def _tablets(self, spec: ScanSpec) -> list[Tablet]:
+        client, spec = self._table.client, replace(spec, needs_all_ranges=True)
+        return self._own(client.run(tablets_with_matches(client.cluster, self._table.info, spec)))
+
+    def _cached_tablets(self, spec: ScanSpec) -> list[Tablet]:
+        """Return those that a recent map has, which suffice to choose the snapshot."""
+        cluster = self._table.client.cluster
+        found = cluster.locations.cached_map(self._table.info)
+        return self._own(matching(found, spec)) if found and found.made_at > cluster.time() - MAP_FRESH_S else []
+
+    def _own(self, tablets: list[Tablet]) -> list[Tablet]:
+        return [tablet for tablet in tablets if self._tablet_id in (None, tablet.id)]
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
         return [TableSource(self._table, one.id) for one in self._tablets(ScanSpec(self.schema, tuple(predicates)))]
@@ -120,6 +135,10 @@ def _may_begin_alone(spec: ScanSpec, tablets: Sequence[Tablet]) -> bool:
     if spec.rankings or spec.limits_each_tablet:
         return len(tablets) == 1 or not spec.predicates
     return len(tablets) == 1 or spec.limit is not None or spec.by_key
+
+
+async def _read_all_clocks(client: Client, timeout_s: float) -> None:
+    await client.cluster.read_all_clocks(Deadline(timeout_s))
 
 
 async def _live_row_count(client: Client, table_id: str) -> int | None:

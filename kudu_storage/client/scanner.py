@@ -271,16 +271,15 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
     def _for_change(self, timeout: Duration | None) -> Self:
         """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
         timeout_s = required_timeout(timeout, "a change by predicate")
-        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, rechecks=True,
-                                              needs_all_ranges=True)
+        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, needs_all_ranges=True)
 
 
 class Scanner(BaseScanner["Table"], ScanReads):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
     The first read opens the scanner; its settings cannot change after that. A snapshot or read-your-writes scan leaves
-    a replica that has not caught up. Scans include another client's new range partition after at most a second. If a
-    predicate's column was dropped and added again with another type, the scan fails; open the table again.
+    a replica that has not caught up. If a predicate's column was dropped and added again with another type, the scan
+    fails; open the table again.
     """
 
     def __init__(self, table: Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:

@@ -72,8 +72,6 @@ class SqlThreads:
             if self._client is not None:
                 # The asyncio client must see the statement's writes (T1).
                 self._cluster.observe(self._client.cluster.latest_timestamp)
-            if arguments.get("writable"):
-                self._cluster.locations.doubted_until = asyncio.get_running_loop().time()
 
     async def close(self) -> None:
         """Interrupt the running statements, and close the synchronous client."""

@@ -1,12 +1,13 @@
 """An open table of the synchronous client: row operations, bulk writes and scans."""
 from __future__ import annotations
 
-import datetime
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
+from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.arrow_writes import write_frame
+from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.open_table import Column, OpenTable, required_timeout
 from kudu_storage.client.operations import BY_KIND, WriteOperation
@@ -19,11 +20,11 @@ from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.partial_row import Record
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import Leniency
-from kudu_storage.table.key_ranges import RangeArguments
-from kudu_storage.table.linearizable import passed_on
-from kudu_storage.table.methods import BlockingTable, with_defaults
+from kudu_storage.table.key_ranges import WantedRange
+from kudu_storage.table.methods import At, BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
 
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
     from kudu_storage.client.settings import ClientSettings
     from kudu_storage.query.source import Source
     from kudu_storage.table.protocols import TableProtocol
-    from kudu_storage.table.result import Row
 
 
 @with_defaults(TableBase, BlockingTable, timeout=30.0)
@@ -43,7 +43,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
     `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID
-    where it is loaded, with the same client settings, except a JWT.
+    where it is loaded, with the default consistency and the same client settings, except a JWT.
 
     A cell above the servers' `--max_cell_size_bytes` fails only its row; the client rejects cells above 32 MiB. With a
     non-unique key, inserts ignore a frame's `auto_incrementing_id`, and the other operations require it.
@@ -92,59 +92,78 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
 
     def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
         client = self.client
-        return type(self)(client, client.run(self._add_missing_columns(client.cluster, columns, timeout)))
+        info = client.run(self._add_missing_columns(client.cluster, columns, timeout))
+        return type(self)(client, info)._with_consistency(self.consistency)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
         return self.scan(change.predicates, change.read.names)._for_change(timeout)
 
     # -- reading -------------------------------------------------------------------------------------------------------
-    def get(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0,
-            linearizable: bool = False) -> Row | None:
+    def get(self, key: Any, *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+            consistency: Consistency | None = None) -> Row | None:
         """Return the row with this primary key, or None.
 
         Args:
             key: A value, a sequence of values, or a dict by column name.
-            at: An earlier hybrid time, or a datetime with a time zone. By default, the tablet's leader returns its
-                latest row, which includes this client's writes.
+            at: An earlier hybrid time, or a datetime with a time zone.
             timeout: The timeout in seconds.
-            linearizable: The leader first has a majority confirm that it still leads. The row then includes every write
-                that was acknowledged to any client before the call, also during a failover.
+            linearizable: Refuse a leader that cannot have a majority confirm it, rather than take the master's word.
+            consistency: With "linearizable", the row includes every write that was acknowledged to any client before
+                the call, which needs a majority. With "local", one replica suffices, and the row may lack the writes of
+                other clients. The default is the table's.
 
         Raises:
-            InvalidArgument: The key does not fit the table's key columns, or `linearizable` is combined with `at`.
+            InvalidArgument: The key does not fit the table's key columns, or the arguments contradict each other.
             KuduNotSupported: With `linearizable`, if the leader is a server of Apache Kudu or of kudu-storage 0.6.
             KuduBadStatus: The table or one of its columns is gone, `at` is outside its history, or the time is over.
         """
-        if linearizable:        # A subclass's get_many() may not take the argument.
-            return self.get_many([key], at=at, timeout=timeout, linearizable=True)[0]
-        return self.get_many([key], at=at, timeout=timeout)[0]
+        return self._find([key], at, timeout, read_level(self.consistency, consistency, at, linearizable))[0]
 
-    def get_many(self, keys: Iterable[Any], *, at: int | datetime.datetime | None = None,
-                 timeout: Duration = 30.0, linearizable: bool = False) -> list[Row | None]:
+    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+                 consistency: Consistency | None = None) -> list[Row | None]:
         """Like get(), for several keys: return a row or None for each, in the order given.
 
         All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
         """
-        return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout, linearizable))
+        return self._find(keys, at, timeout, read_level(self.consistency, consistency, at, linearizable))
 
-    def _get_range(self, arguments: RangeArguments, at: int | datetime.datetime | None, timeout: Duration | None,
-                   linearizable: bool) -> list[Row]:
-        keys = self._key_ranges.range_of(arguments)
-        blocks = self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, linearizable))
-        return self._key_ranges.rows(keys.names, blocks, at is None)
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                  timeout: Duration | None = 30.0, linearizable: bool = False,
+                  consistency: Consistency | None = None) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does.
 
-    def contains(self, key: Any, *, at: int | datetime.datetime | None = None, timeout: Duration = 30.0,
-                 linearizable: bool = False) -> bool:
+        The last four arguments are those of get(). The rows are from one snapshot, unless the read is local.
+        """
+        level = read_level(self.consistency, consistency, at, linearizable)
+        keys = self._key_ranges.range_of((lower, upper, after, prefix, limit, columns))
+        return self._key_ranges.rows(keys.names, self._find_range(keys, at, timeout, level), at is None)
+
+    def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = 30.0,
+                           linearizable: bool = False, consistency: Consistency | None = None) -> Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        (row,) = self._find([key], at, timeout, read_level(self.consistency, consistency, at, linearizable))
+        return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
+
+    def contains(self, key: Any, *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+                 consistency: Consistency | None = None) -> bool:
         """Return whether a row with this primary key exists. The arguments are those of get()."""
-        return self.get(key, at=at, timeout=timeout, **passed_on(linearizable)) is not None
+        return self.get(key, at=at, timeout=timeout, linearizable=linearizable, consistency=consistency) is not None
 
-    def scanner(self) -> Scanner:
-        """Create a scanner for the table."""
-        return Scanner(self)
+    def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, level: ReadLevel) -> list[Row | None]:
+        return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout, level))
 
-    def count(self, at: int | datetime.datetime | None = None) -> int:
+    def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> list[ColumnBlock]:
+        return self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, level))
+
+    def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
+        """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
+        return Scanner(self, self._scan_spec(consistency))
+
+    def count(self, at: At = None, *, consistency: Consistency | None = None) -> int:
         """Return the number of rows, now or at an earlier time. No row data is transferred."""
-        return (self.scanner() if at is None else self.scanner().set_snapshot(hybrid_time_of(at))).count()
+        scanner = Scanner(self, self._scan_spec(consistency, at))
+        return (scanner if at is None else scanner.set_snapshot(hybrid_time_of(at))).count()
 
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
                 poll_interval: Duration = 0.5) -> ChangeStream:
@@ -178,7 +197,7 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
         return _reopened, (self.client.settings, self.name, self.id)
 
     def __copy__(self) -> Table:
-        return type(self)(self.client, self.info)
+        return type(self)(self.client, self.info)._with_consistency(self.consistency)
 
 
 if TYPE_CHECKING:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.table_scan import hear_from_leaders
 from kudu_storage.client.cluster.tables import TableInfo, partitions_message, table_info_of_token
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, BATCH_BYTES, LEADER_ONLY, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
@@ -116,7 +117,8 @@ class BaseScanTokenBuilder[TableT: Table | aio.Table](ScanSettings[TableT]):
         if spec.read_mode == AT_SNAPSHOT and spec.snapshot is None and tablets:
             # Each tablet would choose its own time, and the tokens would show rows of different moments.
             # A snapshot excludes its own timestamp, which may be that of this client's last write.
-            spec = replace(spec, snapshot=1 + await self.table.client.cluster.now(tablets, deadline))
+            await hear_from_leaders(cluster := self.table.client.cluster, self.table.info, spec, tablets)
+            spec = replace(spec, snapshot=1 + cluster.latest_timestamp)
         return [kind(self.table, tablet, spec) for tablet in tablets]
 
     async def _tablets(self, deadline: Deadline) -> list[Tablet]:

@@ -29,7 +29,6 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
 from kudu_storage.table.key_ranges import RangeArguments
-from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, arrow_operation, checked_report, summary
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
@@ -231,7 +230,7 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
     async def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = None,
                                  linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
-        row = await self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
+        row = await self.get(key, at=at, timeout=timeout, linearizable=linearizable)
         return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
 
     async def get_many(self, keys: Iterable[Any], *, at: At = None,
@@ -248,7 +247,7 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
     async def contains(self, key: Any, *, at: At = None, timeout: Duration | None = None,
                        linearizable: bool = False) -> bool:
         """Return whether a row with this primary key exists."""
-        return await self.get(key, at=at, timeout=timeout, **passed_on(linearizable)) is not None
+        return await self.get(key, at=at, timeout=timeout, linearizable=linearizable) is not None
 
     async def count(self, at: At = None) -> int:
         """Return the number of rows, now or at an earlier time."""

@@ -9,8 +9,3 @@ def require_latest(at: object) -> None:
     if at is not None:
         raise InvalidArgument("a linearizable lookup reads the latest rows, so it cannot have `at`",
                               advice="leave out either `at` or linearizable=True")
-
-
-def passed_on(linearizable: bool) -> dict[str, bool]:
-    """Return the keyword for another lookup method. It is left out if false, because an override may not take it."""
-    return {"linearizable": True} if linearizable else {}

@@ -18,7 +18,6 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
 from kudu_storage.table.key_ranges import RangeArguments
-from kudu_storage.table.linearizable import passed_on
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
@@ -156,7 +155,7 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
     def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = None,
                            linearizable: bool = False) -> Object | None:
         """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
-        row = self.get(key, at=at, timeout=timeout, **passed_on(linearizable))
+        row = self.get(key, at=at, timeout=timeout, linearizable=linearizable)
         return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
 
     def to_arrow(self) -> ScanResult:

@@ -16,7 +16,6 @@ from kudu_storage.changes import Upserted
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.cluster.tablets import TabletServer
-from kudu_storage.errors import ConnectionLost, KuduTimedOut
 
 pytestmark = pytest.mark.simulated_servers
 
@@ -89,19 +88,9 @@ def test_a_read_your_writes_token_sees_the_writes_of_its_builder(lagging: Laggin
     assert lagging.cluster.connect().deserialize_token_into_scanner(token.serialize()).count() == 2
 
 
-def test_building_snapshot_tokens_retries_until_a_server_reports_its_time(lagging, monkeypatch) -> None:
-    async def fails_at_first(*arguments):
-        if failures:
-            raise failures.pop()
-        return await clock_of(*arguments)
-
-    clock_of, failures = Cluster.clock_of, [ConnectionLost("reset")] * 4
-    monkeypatch.setattr(Cluster, "clock_of", fails_at_first)
-    builder = lagging.table.scan_token_builder().set_read_mode("snapshot")
+def test_the_snapshot_of_tokens_has_the_writes_of_the_new_leader(lagging: Lagging) -> None:
+    builder = lagging.cluster.connect().table("t").scan_token_builder().set_read_mode("snapshot")
     assert [token.into_kudu_scanner().count() for token in builder.build()] == [2]
-    failures += [ConnectionLost("reset")] * 1000
-    with pytest.raises(KuduTimedOut):
-        builder.set_timeout_millis(50).build()
 
 
 @pytest.mark.usefixtures("is_closest")
@@ -117,7 +106,7 @@ def test_table_scan_reads_the_leader_unless_it_is_asked_for_the_closest_replica(
     done = run_ours(*scan)
     assert done.lines[0].startswith("Total count 2 ") and not done.stderr
     done = run_ours(*scan, "--replica_selection=CLOSEST")
-    assert not done.lines[0].startswith("Total count 2 ") and "recent writes may be missing" in done.stderr
+    assert done.returncode == 0 and not done.lines[0].startswith("Total count 2 ")
 
 
 @pytest.mark.slow

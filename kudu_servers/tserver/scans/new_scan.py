@@ -161,21 +161,22 @@ class ScanSettings(NamedTuple):
     form: Form
     cache_blocks: bool
     needs_leader: bool
+    is_linearizable: bool
 
 
 def settings_of(fields: bytes) -> ScanSettings | None:
     """Validate some fields of a NewScanRequestPB. Returns None if they ask for anything else, or are invalid."""
     try:
         message = pb.NewScanRequestPB.FromString(fields)
-        needs_leader = requirement_of(message) == LEADER
-        if len(UnknownFieldSet(message)) != needs_leader \
+        requirement = requirement_of(message)
+        if len(UnknownFieldSet(message)) != bool(requirement) \
                 or not _SETTINGS.issuperset(field.name for field, _ in message.ListFields()):
             return None
         message.tablet_id = b""     # it is required
         if message.read_mode != READ_LATEST or message.order_mode != UNORDERED or not message.IsInitialized():
             return None
         return ScanSettings(asked_columns(message.projected_columns), _form_of(message.row_format_flags),
-                            message.cache_blocks, needs_leader)
+                            message.cache_blocks, bool(requirement), requirement == LINEARIZABLE)
     except (DecodeError, TabletRefusal):
         return None
 

@@ -22,6 +22,7 @@ from google.protobuf.message import Message
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.counts import ScanCounts
+from kudu_servers.tablet_replica.leader_gate import LeaderGate
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tserver.scans.admission import ScanAdmission
 from kudu_servers.tserver.scans.key_ranges import split_key_range
@@ -114,14 +115,23 @@ class ScanService:
         general, in_worker = _handler("Scan", self._scan, self._scan_at_once), _handler("Scan", self._scan)
         serve_short = self._short.serve
 
-        def scan(call: Request) -> Any:
+        def scan(call: Request, confirmed: LeaderGate | None = None) -> Any:
             try:
-                served = serve_short(call)
+                served = serve_short(call, confirmed)
             except TabletRefusal:
                 served = None
             except READ_ERRORS:
                 served = False
-            return general(call) if served is None else Response(*served) if served else in_worker(call)
+            if type(served) is tuple:
+                return Response(*served)
+            return general(call) if served is None else scan_confirmed(call, served) if served else in_worker(call)
+
+        async def scan_confirmed(call: Request, gate: LeaderGate) -> Any:
+            try:
+                await gate.confirm(max(0.0, self._left_s(call.deadline)))
+            except TabletRefusal as refusal:
+                return refusing(pb.ScanResponsePB, refusal)
+            return response if type(response := scan(call, gate)) is Response else await response
 
         return {"Scan": scan,
                 "ScannerKeepAlive": _handler("ScannerKeepAlive", self._keep_alive),
@@ -176,9 +186,9 @@ class ScanService:
         arrival, asked = self._arrival(call), request.new_scan_request
         try:
             tablet = self._tablet(call, asked.tablet_id)
-            if (requirement := requirement_of(asked)) == LINEARIZABLE or must_catch_up(asked, tablet):
+            if _needs_barrier(asked, tablet) or must_catch_up(asked, tablet):
                 return _NOT_ATTEMPTED
-            if requirement:
+            if requirement_of(asked):
                 tablet.leader_gate.require_open()
             new = NewScan(asked, tablet, False, key_of(asked, tablet.rows.schema))
             at = new.pick_timestamp(self._clock)
@@ -330,7 +340,7 @@ class ScanService:
             await tablet.until_caught_up(max(0.0, min(self._waits_s(call.deadline))))
             if requirement:     # The wait of a new leader also ends when it steps down.
                 tablet.leader_gate.require_open()
-        if requirement == LINEARIZABLE:
+        if _needs_barrier(asked, tablet):
             await tablet.leader_gate.confirm(max(0.0, self._left_s(call.deadline)))
             scanner.has_waited = True
 
@@ -447,6 +457,11 @@ def _handler(name: str, serve: Callable[..., Awaitable[Sequence[Sidecar]]],
         return Response(response.SerializeToString(), sidecars)
 
     return handle
+
+
+def _needs_barrier(asked: pb.NewScanRequestPB, tablet: Readable) -> bool:
+    """A scan at a snapshot does not wait for its replica to catch up, so even the only voter may need one."""
+    return requirement_of(asked) == LINEARIZABLE and (tablet.leader_gate.needs_barrier or not tablet.has_caught_up)
 
 
 def _asked_bytes(request: pb.ScanRequestPB | pb.ChecksumRequestPB) -> int | None:

@@ -1,6 +1,6 @@
 from asyncio import AbstractEventLoop
 from collections.abc import Callable, Hashable
-from typing import Any, Literal, final
+from typing import Any, final
 
 from kudu_storage._native.rows.layout import RowLayout
 
@@ -35,8 +35,9 @@ class ShortScans:
     def __init__(self, loop: AbstractEventLoop, running: Callable[[str], Any], timestamp: Callable[[], int],
                  bytes_at_once: Callable[[Any, int | None], int], settings_of: Callable[[bytes], Hashable | None],
                  plan_of: Callable[[Any, RowLayout], ShortPlan | None]) -> None: ...
-    def serve(self, call: Any) -> tuple[bytes, list[memoryview]] | Literal[False] | None:
+    def serve(self, call: Any, confirmed: object = None) -> Any:
         """Return the ScanResponsePB and the sidecars for an RPC. Raises what the callbacks and reading raise.
 
-        Returns None for any other request, and False if the rows of a short scan cannot be read at once.
+        Returns None for any other request, and False if the rows of a short scan cannot be read at once. For a
+        scan that needs a read barrier, it returns the tablet's leader gate. Pass that as `confirmed` after the barrier.
         """

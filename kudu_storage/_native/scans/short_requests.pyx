@@ -289,15 +289,15 @@ cdef class ShortScans:
         self.outer.size = self.middle.size = self.inner.size = 0
         self.outer.failed = self.middle.failed = self.inner.failed = False
 
-    def serve(self, call):
+    def serve(self, call, confirmed=None):
         cdef Py_buffer view
         PyObject_GetBuffer(call.message, &view, PyBUF_SIMPLE)
         try:
-            return self.scan(call, cursor_of(<const uint8_t*> view.buf, <size_t> view.len))
+            return self.scan(call, cursor_of(<const uint8_t*> view.buf, <size_t> view.len), confirmed)
         finally:
             PyBuffer_Release(&view)
 
-    cdef object scan(self, call, Cursor request):
+    cdef object scan(self, call, Cursor request, confirmed):
         cdef double began_s = loop_time(self.time)
         cdef ShortRequest asked
         self.clear()
@@ -311,16 +311,17 @@ cdef class ShortScans:
                                                    <Py_ssize_t> asked.tablet_id.size, "replace"))
         if not tablet.has_caught_up or not tablet.clean_time:
             return None
-        if settings.needs_leader:
-            gate = tablet.leader_gate
-            if began_s >= <double> gate.open_until_s or not gate.member.is_leader:
-                return None
+        gate = tablet.leader_gate if settings.needs_leader else confirmed
+        if gate is not confirmed and (began_s >= <double> gate.open_until_s or not gate.member.is_leader):
+            return None
         rows = tablet.rows
         snapshot, view = rows.read_point(rows.latest)
         cdef ShortPlan plan = self.plan_of(settings, view.layout)
         selection = None if plan is None else plan.selection(&asked, &self.inner)
         if selection is None:
             return None
+        if gate is not confirmed and settings.is_linearizable and gate.needs_barrier:
+            return gate
         cdef uint64_t hit_before, miss_before, hit_bytes, miss_bytes
         hit_before, miss_before = thread_reads()
         blocks = plan.reader.read(view, snapshot, selection, plan.reads_resident)

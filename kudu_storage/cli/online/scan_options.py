@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-from click.core import ParameterSource
 
 from kudu_storage.cli.units import Bytes
 
@@ -31,24 +30,24 @@ class ScanOptions:
     fault_tolerant: bool
     fill_cache: bool
     selection: int
-    prefers_leader: bool        # no --replica_selection was given
 
     async def begin(self, cluster: Cluster, table_name: str, connection: Connection,
                     columns: tuple[str, ...] | None = None, *, at_snapshot: bool = False,
-                    snapshot: int | None = None, rechecks: bool = False) -> TableReading:
+                    snapshot: int | None = None, is_local: bool = False) -> TableReading:
         """Open the table, and find the tablets to read. Raises InvalidArgument, ClusterError.
 
-        `rechecks` leaves out the rows that match only because Kudu's servers take NaN for any number.
+        With `is_local`, a scan of the leaders settles for any replica of a tablet that has no leader.
         """
         from kudu_storage.admin.json_predicates import read_predicates
         from kudu_storage.admin.table_reader import Wanted, reading_of
+        from kudu_storage.client.cluster.consistency import ReadLevel
         from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST
 
         table = await cluster.open_table(table_name, connection.deadline())
         return await reading_of(cluster, table, Wanted(
             columns, read_predicates(table.schema, self.predicates), self.tablets, self.batch_bytes, self.at_once,
             self.fault_tolerant, self.fill_cache, self.selection, AT_SNAPSHOT if at_snapshot else LATEST, snapshot,
-            self.prefers_leader, rechecks), connection.timeout_s)
+            ReadLevel.LOCAL if is_local else ReadLevel.CONFIRMED), connection.timeout_s)
 
 
 def column_names(text: str) -> tuple[str, ...] | None:
@@ -61,17 +60,16 @@ def with_scan_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(command)
     def run(*, predicates: str, tablets: str, scan_batch_size: int, num_threads: int, fault_tolerant: bool,
             fill_cache: bool, replica_selection: str, **others: Any) -> Any:
-        source = click.get_current_context().get_parameter_source("replica_selection")
         return command(scan=ScanOptions(
             predicates, frozenset(part.strip() for part in tablets.split(",") if part.strip()),
             None if scan_batch_size < 0 else scan_batch_size, num_threads, fault_tolerant, fill_cache,
-            _SELECTIONS[replica_selection.lower()], source is ParameterSource.DEFAULT), **others)
+            _SELECTIONS[replica_selection.lower()]), **others)
 
     for decorate in (
         click.option("--replica_selection", type=click.Choice(["CLOSEST", "LEADER", "FIRST"], case_sensitive=False),
-                     default="CLOSEST", show_default=True,
-                     help="Which replica of each tablet to scan. Without this option, a scan of the latest rows "
-                          "reads the leader if there is one."),
+                     default="LEADER", show_default=True,
+                     help="Which replica of each tablet to scan. Only the leader is sure to have all acknowledged "
+                          "writes, and it needs a majority."),
         click.option("--fill_cache/--nofill_cache", default=True,
                      help="Let tablet servers cache the blocks that the scan reads."),
         click.option("--fault_tolerant", is_flag=True,

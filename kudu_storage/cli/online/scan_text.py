@@ -40,16 +40,7 @@ def print_scan(found: Connected, reading: TableReading, *, show_values: bool, sh
     if failure is not None:
         out.write(f"Scanning failed: {status_text(failure)}\n".encode("utf-8", "surrogateescape"))
         raise failure
-    warn_if_stale(reading)
     return rows
-
-
-def warn_if_stale(reading: TableReading) -> None:
-    """Say on standard error if the rows that were read may lack acknowledged writes."""
-    if tablets := reading.maybe_stale:
-        others = f" and {len(tablets) - 1} more" if len(tablets) > 1 else ""
-        print(f"warning: a follower was read for tablet {tablets[0]}{others}, so recent writes may be missing",
-              file=sys.stderr)
 
 
 def _statistics(done: TabletRead) -> str:

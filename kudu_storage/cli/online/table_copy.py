@@ -12,7 +12,6 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand, status_text
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection, with_masters
 from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
-from kudu_storage.cli.online.scan_text import warn_if_stale
 from kudu_storage.cli.online.table_backup import with_backup_keys
 from kudu_storage.cli.units import Bytes
 
@@ -94,7 +93,7 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
                           if write_type.startswith("upsert") or not column.auto_incrementing)
             # A follower that lags would serve READ_LATEST without its missing rows; a snapshot always has them.
             return await scan.begin(source.cluster, table_name, connection, given, at_snapshot=not read_latest,
-                                    rechecks=True), written
+                                    is_local=read_latest), written
 
         reading, written = source.run(begin())
         if write_type:
@@ -151,7 +150,6 @@ def _copy_rows(source: Connected, reading: TableReading, target: Connected, tabl
     finally:
         line.close()
     click.echo(f"Total count {rows} cost {time.monotonic() - began:g} seconds")
-    warn_if_stale(reading)
     if failure is not None:
         click.echo(f"Copying failed: {status_text(failure)}")
         sys.stdout.flush()

@@ -71,7 +71,7 @@ def export(masters: tuple[Address, ...], table_name: str, connection: Connection
 
     async def begin(cluster: Cluster) -> tuple[TableReading, int | None]:
         reading = await scan.begin(cluster, table_name, connection, column_names(columns), at_snapshot=True,
-                                   snapshot=at, rechecks=True)
+                                   snapshot=at)
         is_all = not scan.predicates and not scan.tablets
         return reading, await rows_expected(cluster, reading, connection.deadline()) if is_all else None
 

@@ -26,7 +26,7 @@ from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newe
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.table_scan import TableScan
+from kudu_storage.client.cluster.table_scan import TableScan, hear_from_leaders
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
@@ -123,6 +123,8 @@ class ChangeFeed:
         if self._schema is None or (found := await self._fetch()).table.schema != self._schema:
             version = await self._settled_version()     # first, so that any later alteration has another (F2)
             found = await self._fetch()
+            await hear_from_leaders(self.cluster, self._table, ScanSpec(Schema(()), timeout_s=self._timeout_s),
+                                    found.tablets)
             await self._read_clocks()
             self._schema, self._schema_version = found.table.schema, version
             self._schema_time = self.cluster.latest_timestamp + 1

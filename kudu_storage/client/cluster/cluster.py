@@ -27,27 +27,9 @@ from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.proxy import CallOptions
 
 _CLOCK_TIMEOUT_S: Final = 1.0
+_PRESUMED_DEAD_MS: Final = 60_000       # the default of the master's --tserver_unresponsive_timeout_ms
 _DISCONNECT_ROUNDS_MAX: Final = 3       # More would be needed only if other threads went on using the client.
 _LOCAL_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "::1", socket.gethostname()})
-
-
-class Writes:
-    """For each tablet, the server that is known to have applied all of this client's writes."""
-
-    def __init__(self) -> None:
-        self._servers: dict[str, str] = {}          # uuids by tablet id
-
-    def acknowledged_by(self, tablet_id: str, server_uuid: str) -> None:
-        self._servers[tablet_id] = server_uuid
-
-    def server_of(self, tablet_id: str) -> str | None:
-        """Return that server's UUID, or None if this client has not written to the tablet."""
-        return self._servers.get(tablet_id)
-
-    def followed(self, tablet_id: str, from_uuid: str, to_uuid: str) -> None:
-        """Record that a scan saw all writes on another server, unless a later write went elsewhere."""
-        if self._servers.get(tablet_id) == from_uuid:
-            self._servers[tablet_id] = to_uuid
 
 
 class Cluster:
@@ -68,7 +50,6 @@ class Cluster:
         self.leader_checks = LeaderChecks(self.servers)
         self.request_ids = RequestIds()
         self.writer = Writer(self)
-        self.writes = Writes()
         self.propagation = Propagation(self)
         self.catalog = Catalog(self)
         self.latest_timestamp = 0           # the greatest hybrid time from any server
@@ -91,7 +72,7 @@ class Cluster:
             return None
         return Route(tablets, parts[0], tablet, server, channel)
 
-    async def now(self, tablets: Sequence[Tablet], deadline: Deadline) -> int:
+    async def _now(self, tablets: Sequence[Tablet], deadline: Deadline) -> int:
         """Return the hybrid time of the first server of these tablets that responds. Raises ClusterError."""
         what, timeout_s = "reading a tablet server's clock", _CLOCK_TIMEOUT_S
         while True:
@@ -109,7 +90,7 @@ class Cluster:
             timeout_s *= 2      # the servers may only be slow
 
     async def leaders_now(self, tablets: Sequence[Tablet], deadline: Deadline) -> int:
-        """Return the latest hybrid time of the tablets' leaders, or as now() if none responds. Raises ClusterError.
+        """Return the latest hybrid time of the tablets' leaders, or as _now() if none responds. Raises ClusterError.
 
         Without tablets, it is the time of the leader master.
         """
@@ -128,7 +109,20 @@ class Cluster:
         leaders = dict.fromkeys(filter(None, (tablet.usable_leader() for tablet in tablets)))
         if any(await asyncio.gather(*map(read, leaders))):
             return self.latest_timestamp
-        return await self.now(tablets, deadline)
+        return await self._now(tablets, deadline)
+
+    async def read_all_clocks(self, deadline: Deadline) -> None:
+        """Observe the clocks of the tablet servers that respond at once, before a snapshot of tables not yet known.
+
+        A write has advanced the clocks of a majority of its replicas. Raises ClusterError.
+        """
+        listed = await self.masters.call("ListTabletServers", pb.ListTabletServersRequestPB(), deadline)
+        servers = [TabletServer(one.instance_id.permanent_uuid.decode(), Address(address.host, address.port))
+                   for one in listed.servers if one.millis_since_heartbeat < _PRESUMED_DEAD_MS
+                   for address in one.registration.rpc_addresses[:1]]
+        if len(listed.servers) > 1:
+            clocks = await asyncio.gather(*(self.leader_checks.clock_of(server, deadline) for server in servers))
+            self.observe(max(clocks, default=0))
 
     async def clock_of(self, server: TabletServer, timeout_s: float = _CLOCK_TIMEOUT_S) -> int:
         """Return a server's hybrid time. Raises RpcError, or ClusterError if an expired token cannot be replaced."""

@@ -1,15 +1,11 @@
 """How a read finds its tablet's current leader. Any replica serves a scan, so a former leader gives no sign by itself.
 
- L1  The request requires the leader (kudu_storage/leader_reads.proto), and any other replica refuses it. The read then
-     tries the other replicas, which needs no master, and then the one that the master names.
+ L1  The request requires the leader after a read barrier (kudu_storage/leader_reads.proto), and any other replica
+     refuses it. The read then tries the other replicas, which needs no master, and then the one that the master names.
  L2  Servers of Kudu and of kudu-storage 0.6 cannot check that, and say so by refusing the feature flag. Such a server
-     is read if the master has named it as the leader within a second, or has just failed to respond.
- L3  A tablet without a leader stays readable at its former leader. But that one must know of no successor, and neither
-     must the master and the replicas that respond, all asked after the read began. Without the master's response the
-     read waits: the client may be on the minority's side of a partition.
- L4  A follower waits for a snapshot or for the client's own writes. So a scan in these modes settles for a follower if
-     no replica that responds is the leader.
- L5  A linearizable read makes none of the exceptions L2 to L4.
+     is read if the master has named it as the leader within a second, or has just failed to respond. A strict read
+     refuses it.
+ L3  A local read requires the leader without a barrier, and settles for any replica if none that responds leads.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -22,13 +18,14 @@ from typing import TYPE_CHECKING, Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.servers import TABLET_SERVER, Servers
+from kudu_storage.client.cluster.servers import CLOCK, TABLET_SERVER, Servers
 from kudu_storage.client.cluster.tablets import ELECTION_PAUSE_S, Tablet, TabletServer
 from kudu_storage.errors import CallTimeout, ClusterError, KuduNotFound, KuduTimedOut, RemoteError, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection
-from kudu_storage.rpc.proxy import CallOptions
+from kudu_storage.rpc.proxy import Answer, CallOptions
 
 if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
@@ -70,7 +67,7 @@ class LeaderChecks:
         return self._time() < self._masters_silent_until
 
     async def ask_masters(self, ask: Callable[[Deadline], Awaitable[object]], deadline: Deadline) -> None:
-        """Refresh locations without which the read can go on (L2). Most of its time is left to it."""
+        """Refresh locations without which the read can go on (L2, L3). Most of its time is left to it."""
         if self.are_masters_silent:
             return
         try:
@@ -82,21 +79,28 @@ class LeaderChecks:
 
     async def responds(self, server: TabletServer, deadline: Deadline) -> bool:
         """Whether the server responds to a ping at once. A scan would take seconds to notice that it hangs."""
+        return isinstance(await self._ask_briefly(server, TABLET_SERVER, "Ping", deadline), Answer | RemoteError)
+
+    async def clock_of(self, server: TabletServer, deadline: Deadline) -> int:
+        """Return the server's hybrid time, or 0 unless it responds at once."""
+        response = await self._ask_briefly(server, CLOCK, "ServerClock", deadline)
+        return response.message.timestamp if isinstance(response, Answer) else 0
+
+    async def _ask_briefly(self, server: TabletServer, service: str, method: str,
+                           deadline: Deadline) -> Answer | RpcError | None:
         if self._time() < self._silent_until.get(server.uuid, float("-inf")):
-            return False
+            return None
         try:
-            await self._servers.proxy(server.address, TABLET_SERVER).call(
-                "Ping", None, CallOptions(min(_PING_S, deadline.left_s / 4)))
-        except CallTimeout:
-            self._silent_until[server.uuid] = self._time() + _SILENT_S
-            return False
+            return await self._servers.proxy(server.address, service).call(
+                method, None, CallOptions(min(_PING_S, deadline.left_s / 4)))
         except RpcError as error:
-            return isinstance(error, RemoteError)
-        return True
+            if isinstance(error, CallTimeout):
+                self._silent_until[server.uuid] = self._time() + _SILENT_S
+            return error
 
 
 class _Found(IntEnum):
-    """What a round has found out about a replica. A scan that settles for a follower prefers the least (L4)."""
+    """What a round has found out about a replica. A read that settles for a follower prefers the least (L3)."""
 
     FOLLOWS_ANOTHER = 1
     NOTHING = 2
@@ -108,15 +112,15 @@ class _Found(IntEnum):
 class LeaderSearch:
     """One read's search for the leader of one tablet.
 
-    A round tries the cached leader, the other replicas, the leader that the master names, and a substitute (L3, L4).
+    A round tries the cached leader, the other replicas, the leader that the master names, and a substitute (L3).
 
-    Args:
-        accepts_followers: The scan's mode is READ_AT_SNAPSHOT or READ_YOUR_WRITES.
+    Attributes:
+        has_missed_leader: A replica has refused the read or failed to respond.
     """
 
-    def __init__(self, cluster: Cluster, tablet: Tablet, *, is_linearizable: bool, accepts_followers: bool) -> None:
+    def __init__(self, cluster: Cluster, tablet: Tablet, level: ReadLevel) -> None:
         self._checks, self._locations, self._tablet = cluster.leader_checks, cluster.locations, tablet
-        self._is_linearizable, self._accepts_followers = is_linearizable, accepts_followers
+        self._level, self.has_missed_leader = level, False
         self._may_be_outdated = tablet.is_from_token        # The master may have named its leader long ago.
         self._master_patience_s = PATIENCE_S
         self._substitute: TabletServer | None = None        # the server that was chosen last, if it need not lead
@@ -128,16 +132,16 @@ class LeaderSearch:
 
     def requirement(self, server: TabletServer) -> bytes:
         """Return what a request to this server must add to its NewScanRequestPB, which may be nothing."""
-        if self._is_linearizable:
-            return REQUIRES_BARRIER
-        return b"" if server == self._substitute or self._checks.is_lacking(server) else REQUIRES_LEADER
+        if server == self._substitute or (self._level is not ReadLevel.STRICT and self._checks.is_lacking(server)):
+            return b""
+        return REQUIRES_LEADER if self._level is ReadLevel.LOCAL else REQUIRES_BARRIER
 
     def candidate(self) -> TabletServer | None:
         """Return the cached leader, if it can be read without asking anyone."""
         leader = self._tablet.usable_leader()
         if leader is None or self._found_of(leader) not in (_Found.NOTHING, _Found.MISSED_PING):
             return None
-        needs_check = self._may_be_outdated or self._is_linearizable
+        needs_check = self._may_be_outdated or self._level is ReadLevel.STRICT
         return None if needs_check and self._checks.is_lacking(leader) else leader
 
     async def next_server(self, deadline: Deadline, what: str) -> TabletServer | None:
@@ -168,7 +172,7 @@ class LeaderSearch:
         """Return a replica that has not been tried, and that would say so if it is not the leader."""
         for server in self._tablet.replicas:
             if self._found_of(server) is _Found.NOTHING and not self._checks.is_lacking(server):
-                if server == self._tablet.former_leader or await self._checks.responds(server, deadline):
+                if await self._checks.responds(server, deadline):
                     return server
                 self._found[server.uuid] = _Found.MISSED_PING
         return None
@@ -176,6 +180,9 @@ class LeaderSearch:
     async def _ask_master(self, deadline: Deadline) -> bool:
         """Returns False if the tablet no longer exists. It gives up early, so that the replicas are tried again."""
         self._has_asked_master = True
+        if self._level is ReadLevel.LOCAL:
+            await self._checks.ask_masters(partial(self._locations.find_again, self._tablet), deadline)
+            return not self._tablet.is_gone
         try:
             exists = await self._locations.find_again(
                 self._tablet, Deadline(min(self._master_patience_s, deadline.left_s / 2)))
@@ -187,19 +194,12 @@ class LeaderSearch:
         return exists
 
     def _best_substitute(self, what: str) -> TabletServer | None:
-        """Return the replica to read after a round without a leader, or None. Raises KuduNotSupported (L5)."""
+        """Return the replica to read after a round without a leader, or None. Raises KuduNotSupported (L2)."""
         tablet, leader = self._tablet, self._tablet.leader
-        if self._accepts_followers:
+        if self._level is ReadLevel.LOCAL:
             return min((server for server in tablet.replicas if self._found_of(server) is not _Found.FAILED),
                        key=self._found_of, default=None)
-        if not self._has_heard_master:
-            return None
-        if not self._is_linearizable:
-            former = tablet.former_leader
-            if former is None or leader not in (None, former):
-                return None
-            return former if self._found_of(former) in (_Found.NOTHING, _Found.KNOWS_NO_LEADER) else None
-        if leader is not None and self._checks.is_lacking(leader):
+        if self._level is ReadLevel.STRICT and self._has_heard_master and leader and self._checks.is_lacking(leader):
             raise statuses.cluster_error(
                 statuses.NOT_SUPPORTED, f"{what}: its leader {leader.address} cannot serve a linearizable lookup",
                 advice="tablet servers of kudu-storage 0.7 or newer, or a lookup without linearizable=True")
@@ -209,17 +209,12 @@ class LeaderSearch:
     def served_by(self, server: TabletServer) -> None:
         """Remember a server that has met the requirement as the leader, which the master may not know yet."""
         if self._tablet.usable_leader() != server and self.requirement(server):
-            self._tablet.leader, self._tablet.former_leader = server, None
+            self._tablet.leader = server
             self._tablet.avoided.discard(server.uuid)
 
     def refused_by(self, server: TabletServer, *, knows_leader: bool) -> None:
         """The server has responded that it does not lead."""
-        tablet = self._tablet
-        self._found[server.uuid] = _Found.FOLLOWS_ANOTHER if knows_leader else _Found.KNOWS_NO_LEADER
-        was_last_to_lead = not knows_leader and server in (tablet.leader, tablet.former_leader)
-        tablet.avoid(server)
-        if was_last_to_lead:
-            tablet.former_leader = server
+        self._missed(server, _Found.FOLLOWS_ANOTHER if knows_leader else _Found.KNOWS_NO_LEADER)
 
     def unsupported_by(self, server: TabletServer) -> None:
         """The server has refused the feature flag, so only the master can say whether it leads (L2)."""
@@ -228,5 +223,8 @@ class LeaderSearch:
 
     def failed_at(self, server: TabletServer) -> None:
         """The server cannot be reached, or has no running replica."""
-        self._found[server.uuid] = _Found.FAILED
+        self._missed(server, _Found.FAILED)
+
+    def _missed(self, server: TabletServer, found: _Found) -> None:
+        self._found[server.uuid], self.has_missed_leader = found, True
         self._tablet.avoid(server)

@@ -3,10 +3,9 @@
 Kudu has no RPC for this, so a scan carries one IN list for each key column. With a compound key, Kudu's servers return
 every combination of those values, and the rows that were not asked for are dropped here.
 
- K1  A tablet is read as by a scan with the default settings: at its leader, and with this client's writes.
+ K1  A tablet is read as by a scan with the same consistency.
  K2  The cached tablet map is used until it fails, so a lookup usually needs no master. Keys whose tablet is gone are
-     routed again. A key is in no range only if a map that is as fresh as a scan's says so. For a linearizable
-     lookup, the map must be newer than the lookup.
+     routed again. A key is in no range only if a map that is newer than the lookup says so.
  K3  Requests have a bounded size. A tablet with more keys gets several, one after the other.
  K4  A lookup of one key's latest row is a direct call (direct_calls.py).
  K5  A leader that cannot check that it still is one is taken from a map as fresh as a scan's (leader_search.L2).
@@ -14,7 +13,6 @@ Runs on the event loop.
 """
 from __future__ import annotations
 
-import asyncio
 from array import array
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -25,13 +23,13 @@ from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage._native.rows.router import RoutedRows
 from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.attempts import Attempt
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.leader_search import LEADER_READS, REQUIRES_BARRIER, REQUIRES_LEADER
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.servers import TABLET_SERVER
-from kudu_storage.client.cluster.table_scan import MAP_FRESH_S
+from kudu_storage.client.cluster.table_scan import MAP_FRESH_S, all_or_none
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import (
     AT_SNAPSHOT,
@@ -81,15 +79,15 @@ class TableKeys:
 class Lookup:
     """Finds a row or None for each key, at the snapshot or else the latest. Implements direct_calls.DirectCall."""
 
-    __slots__ = ("_began_at", "_cluster", "_deadline", "_first", "_form", "_is_linearizable", "_keys", "_refusing",
-                 "_snapshot", "_table", "_timeout_s", "_unread")
+    __slots__ = ("_began_at", "_cluster", "_deadline", "_first", "_form", "_keys", "_level", "_refusing", "_snapshot",
+                 "_table", "_timeout_s", "_unread")
     _deadline: Deadline
 
     def __init__(self, cluster: Cluster, form: TableKeys, keys: WantedKeys, snapshot: int | None,
-                 timeout_s: float, is_linearizable: bool) -> None:
+                 timeout_s: float, level: ReadLevel) -> None:
         self._cluster, self._form, self._table, self._keys = cluster, form, form.table, keys
         self._snapshot, self._timeout_s, self._began_at = snapshot, timeout_s, cluster.time()
-        self._is_linearizable = is_linearizable
+        self._level = level
         self._first: tuple[Tablet, Attempt] | None = None       # until it is completed, or a scan adopts it
 
     def send(self) -> Attempt | None:
@@ -98,15 +96,14 @@ class Lookup:
                 or (route := cluster.direct_route(self._table, keys.batch)) is None:
             return None
         tablet, server = route.tablet, route.server
-        # Only the server that has acknowledged our last write is sure to have it (cluster/tablet_scan.S5).
-        if cluster.writes.server_of(tablet.id) not in (None, server.uuid):
-            return None
         flags: tuple[int, ...] = _LEADER_FLAGS
-        one_row = self._form.linearizable_row if self._is_linearizable else self._form.leaders_row
+        one_row = self._form.leaders_row if self._level is ReadLevel.LOCAL else self._form.linearizable_row
         if cluster.leader_checks.lacking and cluster.leader_checks.is_lacking(server):
-            if self._is_linearizable or self._is_outdated(route.tablets):
+            if self._level is ReadLevel.STRICT or self._is_outdated(route.tablets):
                 return None
             one_row, flags = self._form.one_row, _FLAGS
+        if one_row is not self._form.linearizable_row and cluster.propagation.awaited_write(tablet, server):
+            return None     # Without a read barrier, it must wait for our last write (cluster/tablet_scan.S5).
         propagated = cluster.propagation.timestamp_for(tablet, server)
         request = one_row.request(tablet.id, keys.distinct[0], propagated, cluster.authz_token(self._table.id))
         try:
@@ -140,11 +137,10 @@ class Lookup:
     async def _read_all(self) -> None:
         deadline, locations = self._deadline, self._cluster.locations
         tablets, positions = await self._first_map(), None
-        oldest_at = max(deadline.began_at - (0 if self._is_linearizable else MAP_FRESH_S), locations.doubted_until)
         while True:
             parts, uncovered = tablets.router.split(self._keys.batch, positions)
-            await self._read_parts(tablets, parts)
-            if tablets.made_at <= oldest_at:
+            await all_or_none([self._read_part(tablets.tablets[part.tablet], part) for part in parts])
+            if tablets.made_at <= deadline.began_at:
                 self._unread.extend(uncovered)
             if not self._unread:
                 return
@@ -166,20 +162,6 @@ class Lookup:
                                      self._deadline)
         return locations.cached_map(self._table) or tablets
 
-    async def _read_parts(self, tablets: TabletMap, parts: list[RoutedRows]) -> None:
-        if len(parts) == 1:
-            await self._read_part(tablets.tablets[parts[0].tablet], parts[0])
-            return
-        reads = [start_task(self._read_part(tablets.tablets[part.tablet], part), name="look up keys")
-                 for part in parts]
-        try:
-            await asyncio.gather(*reads)
-        except BaseException:
-            for read in reads:
-                read.cancel()
-            await asyncio.gather(*reads, return_exceptions=True)
-            raise
-
     async def _read_part(self, tablet: Tablet, part: RoutedRows) -> None:
         positions, keys = part.positions_in_batch(), self._keys
         key_bytes = keys.key_bytes_max + _CELL_OVERHEAD_BYTES * self._table.schema.key_column_count
@@ -196,7 +178,7 @@ class Lookup:
     async def _scan(self, tablet: Tablet, keys: Sequence[tuple[bytes, ...]]) -> None:
         spec = ScanSpec(self._table.client_schema, keys=keys, snapshot=self._snapshot,
                         read_mode=LATEST if self._snapshot is None else AT_SNAPSHOT, timeout_s=self._deadline.timeout_s,
-                        is_linearizable=self._is_linearizable)
+                        level=self._level)
         scan = TabletScan(self._cluster, self._table, tablet, spec, Metrics(), self._refusing)
         if self._first is not None and self._first[0] is tablet:
             scan.adopt(self._first[1])

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.merge import BlockMerge
-from kudu_storage.client.cluster.table_scan import TableScan, in_key_order
+from kudu_storage.client.cluster.table_scan import OPENING_MAX, TableScan, in_key_order
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
 GROUP_BYTES: Final = 32 * MIB       # for one batch of each tablet
 _BATCH_BYTES_MIN: Final = 16 * KIB
-_OPENING_MAX: Final = 16            # Kudu's servers queue only 50 RPCs by default.
 _MERGED_ROWS_MIN: Final = 256
 _MERGED_ROWS_MAX: Final = 16_384
 
@@ -110,7 +109,7 @@ class MergedScan(TableScan):
     async def _open_group(self) -> BlockMerge:
         """Fetch the first batch of each tablet of the next group."""
         while True:
-            opening_max = _OPENING_MAX if self._keeps_scanners else 1
+            opening_max = OPENING_MAX if self._keeps_scanners else 1
             while self._waiting and len(self._reading) < len(self._sources) + opening_max and (
                     not self._reading or self._interleave(self._reading[0].tablet, self._waiting[0])):
                 await self._start_tablets(len(self._reading) + 1)

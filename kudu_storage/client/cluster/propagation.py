@@ -28,9 +28,16 @@ class Propagation:
         self._cluster = cluster
         self.last_writes: dict[str, int] = {}           # timestamps by tablet id; the clients of a node share them
         self._behind_until: dict[str, float] = {}       # times of the loop by server uuid
+        self.holders: dict[str, tuple[str, int]] = {}   # by tablet id: a server, and a write that it is known to have
 
-    def wrote(self, tablet: Tablet, timestamp: int) -> None:
+    def wrote(self, tablet: Tablet, server: TabletServer, timestamp: int) -> None:
         self.last_writes[tablet.id] = max(timestamp, self.last_writes.get(tablet.id, 0))
+        self.holders[tablet.id] = server.uuid, timestamp
+
+    def awaited_write(self, tablet: Tablet, server: TabletServer) -> int:
+        """Return the timestamp of the last write to the tablet if the server may lack it, and otherwise 0."""
+        written = self.last_writes.get(tablet.id, 0)
+        return 0 if self.holders.get(tablet.id) == (server.uuid, written) else written
 
     def timestamp_for(self, tablet: Tablet, server: TabletServer) -> int:
         """The propagated timestamp of the next request; 0 for none."""

@@ -1,8 +1,7 @@
 """get_range() on a cluster's table: an ordered scan of the tablets that may have keys of the range.
 
  G1  Kudu's servers accept only whole keys as bounds, so each bound becomes the least key that is not below it.
- G2  All tablets are read at one snapshot, which has this client's writes. In a linearizable read, each tablet's leader
-     passes a read barrier and then takes its own snapshot: one server's clock may be behind another's last write.
+ G2  All tablets are read at one snapshot (cluster/table_scan.A1). A local read takes each tablet's latest rows.
  G3  The timeout covers the whole call, as for a lookup, and not each batch.
 Runs on the event loop.
 """
@@ -12,10 +11,11 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec
 from kudu_storage.table.key_ranges import WantedRange, implied_predicates, least_key_from
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ _GRACE_S: Final = 0.05
 
 
 async def read_range(cluster: Cluster, table: TableInfo, keys: WantedRange, snapshot: int | None, timeout_s: float,
-                     is_linearizable: bool) -> list[ColumnBlock]:
+                     level: ReadLevel) -> list[ColumnBlock]:
     """Raises ClusterError."""
     schema = table.client_schema
     lower = least_key_from(schema, keys.lower)
@@ -35,9 +35,9 @@ async def read_range(cluster: Cluster, table: TableInfo, keys: WantedRange, snap
         return []
     scan = MergedScan(cluster, table, ScanSpec(
         schema if keys.names is None else schema.project(keys.names), lower_key=lower if keys.lower else b"",
-        upper_key=upper or b"", implied=implied_predicates(schema, keys), limit=keys.limit, read_mode=AT_SNAPSHOT,
-        snapshot=snapshot, by_key=True, merges=True, timeout_s=timeout_s, is_linearizable=is_linearizable,
-        needs_all_ranges=is_linearizable))
+        upper_key=upper or b"", implied=implied_predicates(schema, keys), limit=keys.limit, snapshot=snapshot,
+        read_mode=LATEST if level is ReadLevel.LOCAL else AT_SNAPSHOT, by_key=True, merges=True, timeout_s=timeout_s,
+        level=level))
     blocks, deadline, limit = [], Deadline(timeout_s), asyncio.timeout(timeout_s + _GRACE_S)
     try:
         async with limit:

@@ -1,6 +1,7 @@
 """A scan of a table, which reads its tablets one after the other or several at a time.
 
- A1  A snapshot scan reads all tablets at one timestamp, which the first server chooses, unless it is linearizable.
+ A1  A snapshot scan reads all tablets at one timestamp, which the first server chooses. Clocks differ, so a scan of
+     the leaders first hears from those of the other tablets. Its timestamp is then after all acknowledged writes.
  A2  A scan that has failed stays failed: the rows of its other tablets would be an incomplete result.
  A3  Memory holds one batch for each tablet that is being read, however large the table is.
  A4  Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
@@ -9,26 +10,30 @@
      wait for memory that this scan's other scanners hold.
  A7  A cached map may have tablets that were dropped before the scan began. A scan that meets one goes on with the
      current tablets, unless it has returned rows of a dropped one: those would be a part of their range.
+ A8  A scan asks the master first if it may match a range that the cached map lacks. A local scan goes on without it.
 Runs on the event loop.
 """
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.background.tasks import shielded
+from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.client.cluster.attempts import PATIENCE_S
+from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
-from kudu_storage.errors import KuduNotFound, ServerTooBusy
+from kudu_storage.errors import KuduNotFound, KuduTimedOut, ServerTooBusy
 from kudu_storage.rpc.proxy import Answer
 from kudu_storage.schema.keys import decode_key, is_greatest_key
 from kudu_storage.schema.partition import PartitionSchema
@@ -38,22 +43,65 @@ if TYPE_CHECKING:
     from kudu_storage.client.cluster.cluster import Cluster
 
 AT_ONCE: Final = 4
-# A scan that begins looks for new tablets if the map is older: ranges may have been added by others.
+OPENING_MAX: Final = 16         # Kudu's servers queue only 50 RPCs by default.
+# A scan that begins fetches the map again if it is older: only the master tells that a leader of Kudu was replaced.
 MAP_FRESH_S: Final = 1.0
 
 
 async def tablets_with_matches(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> list[Tablet]:
     """The tablets that may have rows for the scan, in the order of their partitions."""
-    return _matching(await _recent_map(cluster, table, spec), spec)
+    return matching(await _recent_map(cluster, table, spec), spec)
 
 
 async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> TabletMap:
     locations, deadline = cluster.locations, Deadline(spec.timeout_s)
-    found = await locations.map_of(table, deadline, newer_than=deadline.began_at - MAP_FRESH_S)
-    oldest_at = deadline.began_at if spec.needs_all_ranges else locations.doubted_until
-    if found.made_at > oldest_at or leave_no_room(found.tablets):
-        return found
-    return await locations.map_of(table, deadline, newer_than=oldest_at)
+    if (cached := locations.cached_map(table)) is None:
+        return await locations.map_of(table, deadline)
+    pruner = Pruner(cached.partition_schema, spec.predicates + spec.implied) if cached.gaps else None
+    must_ask = (spec.needs_all_ranges and not leave_no_room(cached.tablets)) or (
+        pruner is not None and any(pruner.may_match_range(*gap) for gap in cached.gaps))
+    fetch = partial(locations.map_of, table, newer_than=deadline.began_at - (0 if must_ask else MAP_FRESH_S))
+    if spec.is_local:
+        await cluster.leader_checks.ask_masters(fetch, deadline)
+        return locations.cached_map(table) or cached
+    try:
+        return await fetch(deadline)
+    except KuduTimedOut as error:
+        error.advice = ASK_FOR_LESS
+        raise
+
+
+async def hear_from_leaders(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet]) -> None:
+    """Advance the client's latest timestamp past all acknowledged writes of the tablets (A1). Raises ClusterError."""
+    # A scan without columns needs the privilege to read them all.
+    probe = ScanSpec(spec.columns.project(spec.columns.names[:1]), limit=0, timeout_s=spec.timeout_s,
+                     level=spec.level if spec.level is ReadLevel.STRICT else ReadLevel.CONFIRMED)
+    unheard = iter(tablets)
+
+    async def hear() -> None:
+        for tablet in unheard:
+            scan = TabletScan(cluster, table, tablet, probe, Metrics(), set())
+            try:
+                with suppress(KuduNotFound):        # The scan itself deals with a dropped tablet.
+                    await scan.next_batch()
+            finally:
+                await scan.close()
+
+    await all_or_none([hear() for _ in tablets[:OPENING_MAX]])
+
+
+async def all_or_none(reads: Sequence[Coroutine[Any, Any, None]]) -> None:
+    """Run the reads concurrently. The first failure cancels the others."""
+    if len(reads) == 1:
+        return await reads[0]
+    tasks = [start_task(read, name="read a tablet") for read in reads]
+    try:
+        await asyncio.gather(*tasks)
+    except BaseException:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        raise
 
 
 def leave_no_room(tablets: Sequence[Tablet]) -> bool:
@@ -61,7 +109,7 @@ def leave_no_room(tablets: Sequence[Tablet]) -> bool:
     return bool(tablets) and not (tablets[0].partition.range_start or tablets[0].partition.range_end)
 
 
-def _matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
+def matching(found: TabletMap, spec: ScanSpec) -> list[Tablet]:
     pruner = Pruner(found.partition_schema, spec.predicates + spec.implied)
     tablets = [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
     if spec.merges:
@@ -146,7 +194,9 @@ class TableScan:
             began_at = asyncio.get_running_loop().time()
             found = await _recent_map(self.cluster, self._table, self.spec)
             self._cached_map = found if found.made_at < began_at else None
-            self._waiting = deque(() if self._is_closed else _matching(found, self.spec))
+            self._waiting = deque(() if self._is_closed else matching(found, self.spec))
+        if self.spec.needs_leaders_time and not self._reading:
+            await hear_from_leaders(self.cluster, self._table, self.spec, [*self._waiting][1:])
         while True:
             await self._start_tablets(1)
             if not self._reading:
@@ -181,7 +231,7 @@ class TableScan:
         ended = [scan for scan in self._reading if scan.tablet.id in dropped]
         self._reading = [scan for scan in self._reading if scan not in ended]
         unread = {tablet.id for tablet in self._waiting or ()}
-        self._waiting = deque(tablet for tablet in _matching(current, self.spec)
+        self._waiting = deque(tablet for tablet in matching(current, self.spec)
                               if tablet.id in unread or tablet.id not in known)
         self._cached_map, self._deferred_count = None, 0
         await shielded(asyncio.gather(*(scan.close() for scan in ended)))
@@ -200,7 +250,7 @@ class TableScan:
 
     def _tablet_spec(self) -> ScanSpec:
         spec = self.spec
-        if self.snapshot != spec.snapshot and spec.read_mode == AT_SNAPSHOT and not spec.is_linearizable:
+        if self.snapshot != spec.snapshot and spec.read_mode == AT_SNAPSHOT:
             spec = replace(spec, snapshot=self.snapshot)
         if self._limit is not None and self._rows:
             spec = replace(spec, limit=self._limit - self._rows)

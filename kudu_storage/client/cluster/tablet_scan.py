@@ -7,7 +7,7 @@
      Only the reader of a lookup (`ScanSpec.keys`) accepts a row twice, so that scan always restarts.
  S4  A server that rejected an RPC as too busy did not execute it, so the same scanner is asked again.
  S5  A scan that leaves its timestamp to the leader finds the current one (leader_search.py). Its latest rows include
-     all of this client's writes: a server that has not acknowledged the last one is sent a timestamp to wait for.
+     this client's writes even without a read barrier: a server that may lack the last one is told to wait for it.
  S6  A server that hangs is abandoned while there is still time to try another.
  S7  A replica that cannot open a scanner for now, for example because it has not caught up with the snapshot, is
      retried only after the other eligible replicas. So is a follower that keeps waiting for the snapshot.
@@ -15,8 +15,10 @@
  S9  A scanner is kept alive from its first response until its last one or close().
  S10 A replica matches columns by name in its own schema, which may lag even if it has the snapshot. If the snapshot is
      before `schema_time`, each replica must first serve a row at that time.
- S11 On Kudu's servers a stored NaN equals every number. With `rechecks`, the columns of floating-point comparisons are
-     read too, and those comparisons are evaluated again. The server then gets no limit, since it would count such rows.
+ S11 On Kudu's servers a stored NaN equals every number. Unless the request shows that the server is ours, the columns
+     of floating-point comparisons are read too, and those are evaluated again. The server then gets no limit.
+ S12 Only a snapshot can be read in key order, and a new one needs a majority. So a local scan of the latest rows in key
+     order first asks the replica for the latest snapshot that it has.
 Runs on the event loop.
 """
 from __future__ import annotations
@@ -24,6 +26,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -35,16 +38,17 @@ from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more
+from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.keep_alive import KeepAlive
-from kudu_storage.client.cluster.leader_search import LEADER_READS, LeaderSearch
+from kudu_storage.client.cluster.leader_search import LEADER_READS, REQUIRES_BARRIER, LeaderSearch
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import NOT_THE_LEADER, Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
-from kudu_storage.client.cluster.wire_predicates import may_match_nan, put_keys, put_predicate
-from kudu_storage.errors import CallTimeout, ClusterError, RequestRefused, RpcError, ServerTooBusy
+from kudu_storage.client.cluster.wire_predicates import may_match_nan, nan_filters, put_keys, put_predicate
+from kudu_storage.errors import CallTimeout, ClusterError, KuduTimedOut, RequestRefused, RpcError, ServerTooBusy
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy, typed_method
@@ -89,20 +93,29 @@ class ScanSpec:
     cache_blocks: bool = True
     selection: int = LEADER_ONLY
     timeout_s: float = 30.0                     # of one batch
-    prefers_leader: bool = False                # read the leader while there is one, however far away it is
     descending: bool = False                    # with `by_key`: the last tablet and its greatest key come first
     rankings: Sequence[Ranking] = ()            # a hint; only for a scan without `by_key` and `limit`
     limits_each_tablet: bool = False            # `limit` counts the rows of each tablet, and not those of all
-    rechecks: bool = False                      # return no row that matches only by a NaN (S11)
-    needs_all_ranges: bool = False              # also one that another client has added a moment ago
+    needs_all_ranges: bool = False              # also one that another client has just dropped and added again
     merges: bool = False                        # with `by_key`: the whole table is read in key order
     after: bytes | None = None                  # with `merges`: the key of the last row that an earlier scan returned
-    is_linearizable: bool = False               # with LEADER_ONLY: each tablet's leader first passes a read barrier
+    level: ReadLevel = ReadLevel.CONFIRMED      # with LEADER_ONLY, and without a given snapshot
     implied: tuple[Predicate, ...] = ()         # by the key bounds; they only prune tablets, and are not sent
 
+    @property
+    def is_local(self) -> bool:
+        """Whether any replica will do. A new snapshot needs a majority anyway, so it is confirmed."""
+        return self.level is ReadLevel.LOCAL and self.read_mode != AT_SNAPSHOT
+
+    @property
+    def needs_leaders_time(self) -> bool:
+        """Whether the scan chooses a snapshot that must have all acknowledged writes."""
+        return self.read_mode == AT_SNAPSHOT and self.snapshot is None and self.selection == LEADER_ONLY
+
     def doubtful(self, schema: Schema) -> list[Predicate]:
-        """Return the predicates that the client evaluates again. `schema` is the table's."""
-        return [one for one in self.predicates if self.rechecks and may_match_nan(schema, one)]
+        """Return the predicates that the client may have to evaluate (S11). `schema` is the table's."""
+        return [one for one in self.predicates if may_match_nan(schema, one)] + nan_filters(
+            schema, self.wire_predicates)
 
 
 _OnBusy = Callable[[], Awaitable[None]] | None
@@ -134,22 +147,17 @@ class TabletScan:
         self._rows = 0                              # handed out
         self._columnar = True
         self._propagated = 0                        # the timestamp that the scan was opened with
-        self._awaited: str | None = None            # the server that has this client's writes, as the scan was opened
+        self._awaited = 0                           # the timestamp of the write that the server must wait for (S5)
         self._refusing = refusing
         self._search: LeaderSearch | None = None    # while the scan needs the leader (S5)
         if spec.selection == LEADER_ONLY and spec.snapshot is None:
-            self._search = LeaderSearch(cluster, tablet, is_linearizable=spec.is_linearizable,
-                                        accepts_followers=spec.read_mode != LATEST and not spec.is_linearizable)
+            self._search = LeaderSearch(cluster, tablet, ReadLevel.CONFIRMED if spec.level is ReadLevel.LOCAL
+                                        and not spec.is_local else spec.level)
         self._ahead: _ScanCall | None = None        # the RPC whose response has not been taken yet
         self._keep_alive: KeepAlive | None = None
         self._over = False
         self._columns = spec.columns                # that the server returns
         self._recheck: BlockFilter | None = None
-        if spec.rechecks and (doubtful := spec.doubtful(table.client_schema)):
-            names = list(dict.fromkeys([*spec.columns.names, *(one.column for one in doubtful)]))
-            self._columns = table.client_schema.project(names)
-            self._recheck = BlockFilter(self._columns, spec.columns,
-                                        [(names.index(one.column), one.kind, one.cells) for one in doubtful])
 
     # -- what its user calls -------------------------------------------------------------------------------------------
     @property
@@ -253,6 +261,14 @@ class TabletScan:
 
     async def _next_response(self, deadline: Deadline, on_busy: _OnBusy = None) -> Answer:
         """Return the next successful response, failing over between replicas as needed. It stays in `_ahead`."""
+        try:
+            return await self._first_success(deadline, on_busy)
+        except KuduTimedOut as error:
+            if self._search is not None and self._search.has_missed_leader and not self.spec.is_local:
+                error.advice = ASK_FOR_LESS
+            raise
+
+    async def _first_success(self, deadline: Deadline, on_busy: _OnBusy) -> Answer:
         what = f"scanning tablet {self.tablet.id} of {self._table.name}"
         while True:
             if (call := self._ahead) is None:
@@ -316,8 +332,6 @@ class TabletScan:
         if self.spec.selection == LEADER_ONLY:
             return tablet.leader_or_guess() if self._search is None else self._search.candidate()
         replicas = [server for server in tablet.replicas if server.uuid not in tablet.avoided]
-        if self.spec.prefers_leader and (leader := tablet.usable_leader()) and leader.uuid not in self._refusing:
-            return leader
         if self._refusing:
             replicas.sort(key=lambda server: server != tablet.leader)
         return min(self._cluster.by_distance(replicas), key=lambda server: server.uuid in self._refusing, default=None)
@@ -372,7 +386,7 @@ class TabletScan:
                 break
             if deadline.is_over:
                 raise CallTimeout(f"{what}: no response in time")
-            if (self._reads_snapshot or self.spec.is_linearizable) and not self._scanner and await leads_no_more(
+            if (self._reads_snapshot or self._search is not None) and not self._scanner and await leads_no_more(
                     self._cluster.locations, self.tablet, server, deadline) and not response.done():
                 self._refusing.add(server.uuid)
                 raise CallTimeout(f"{what}: {server.address} has not opened the scanner, and is not the leader")
@@ -407,11 +421,16 @@ class TabletScan:
             request.scanner_id = self._scanner
         else:
             self._calls = 0
-            flags = self._put_new_scan(request.new_scan_request, server)
+            flags = self._put_new_scan(new := request.new_scan_request, server)
             if self.snapshot is not None and self.snapshot < self.spec.schema_time:
-                response = await self._ask_for_schema_time(server, request.new_scan_request, deadline)
+                response = await self._ask_for_schema_time(server, new, deadline)
                 if response.message.HasField("error"):
                     return response
+            elif self.snapshot is None and self.spec.by_key and self.spec.is_local:
+                response = await self._ask_for_latest_snapshot(server, new, flags, deadline)
+                if response.message.HasField("error"):
+                    return response
+                new.read_mode, new.snap_timestamp = AT_SNAPSHOT, response.message.snap_timestamp
         if (batch_bytes := self.spec.batch_bytes) is None:
             batch_bytes = LATER_BATCH_BYTES if self._calls else BATCH_BYTES
         request.call_seq_id, request.batch_size_bytes = self._calls, batch_bytes
@@ -444,12 +463,26 @@ class TabletScan:
                                     snap_timestamp=self.spec.schema_time,
                                     propagated_timestamp=self._propagated or None,
                                     authz_token=new.authz_token if new.HasField("authz_token") else None)
-        return await self._proxy(server).call("Scan", pb.ScanRequestPB(new_scan_request=probe, close_scanner=True),
-                                              CallOptions(None if deadline is None else deadline.left_s))
+        return await self._probe(server, probe, (), deadline)
+
+    async def _ask_for_latest_snapshot(self, server: TabletServer, new: pb.NewScanRequestPB, flags: Sequence[int],
+                                       deadline: Deadline | None) -> Answer:
+        """Scan one row in the mode in which the replica chooses a snapshot that it has already (S12)."""
+        probe = copy(new)
+        probe.read_mode, probe.order_mode, probe.limit = YOUR_WRITES, _UNORDERED, 1
+        return await self._probe(server, probe, flags, deadline)
+
+    async def _probe(self, server: TabletServer, probe: pb.NewScanRequestPB, flags: Sequence[int],
+                     deadline: Deadline | None) -> Answer:
+        return await self._proxy(server).call(
+            "Scan", pb.ScanRequestPB(new_scan_request=probe, close_scanner=True),
+            CallOptions(None if deadline is None else deadline.left_s, required_flags=flags))
 
     def _put_new_scan(self, new: pb.NewScanRequestPB, server: TabletServer) -> list[int]:
         """Fill the request, and return the feature flags that the server must support."""
-        spec, flags = self.spec, []
+        spec, flags, propagation = self.spec, [], self._cluster.propagation
+        requirement = b"" if self._search is None else self._search.requirement(server)
+        self._plan_recheck([] if requirement else spec.doubtful(self._table.client_schema))
         new.tablet_id = self.tablet.id.encode()
         new.MergeFromString(projection_of(self._columns))
         for predicate in spec.predicates:
@@ -475,18 +508,21 @@ class TabletScan:
         new.read_mode = AT_SNAPSHOT if self.snapshot is not None else spec.read_mode
         if self.snapshot is not None:
             new.snap_timestamp = self.snapshot
-        elif spec.selection == LEADER_ONLY and spec.read_mode == LATEST and not spec.is_linearizable:
-            self._awaited = self._cluster.writes.server_of(self.tablet.id)
-            if self._awaited not in (None, server.uuid):
+        elif self._search is not None and spec.read_mode == LATEST:
+            self._awaited = 0 if requirement == REQUIRES_BARRIER else propagation.awaited_write(self.tablet, server)
+            if self._awaited:
                 new.read_mode = YOUR_WRITES
-        if self._search is not None and (requirement := self._search.requirement(server)):
+        if requirement:
             new.MergeFromString(requirement)
             flags.append(LEADER_READS)
         if spec.since is not None:
             new.snap_start_timestamp = spec.since
             if spec.columns and self._table.schema.find((last := new.projected_columns[-1]).name) is None:
                 last.type, last.read_default_value = _IS_DELETED, b"\0"
-        self._propagated = self._cluster.propagation.timestamp_for(self.tablet, server)
+        if spec.is_local and spec.read_mode == LATEST:      # A later timestamp could not be reached without a majority.
+            self._propagated = propagation.last_writes.get(self.tablet.id, 0)
+        else:
+            self._propagated = propagation.timestamp_for(self.tablet, server)
         if self._propagated:
             new.propagated_timestamp = self._propagated
         new.order_mode = _ORDERED if spec.by_key else _UNORDERED
@@ -504,6 +540,15 @@ class TabletScan:
         if token := self._cluster.authz_token(self._table.id):
             new.authz_token.ParseFromString(token)
         return flags
+
+    def _plan_recheck(self, doubtful: list[Predicate]) -> None:
+        """Choose the columns of the next scanner, and the predicates that the client evaluates again (S11)."""
+        self._columns, self._recheck = self.spec.columns, None
+        if doubtful:
+            names = list(dict.fromkeys([*self.spec.columns.names, *(one.column for one in doubtful)]))
+            self._columns = self._table.client_schema.project(names)
+            self._recheck = BlockFilter(self._columns, self.spec.columns,
+                                        [(names.index(one.column), one.kind, one.cells) for one in doubtful])
 
     async def _go_on_after(self, next_: Next, trouble: ClusterError, server: TabletServer, deadline: Deadline,
                            what: str) -> None:
@@ -541,9 +586,8 @@ class TabletScan:
         if self._search is not None and not self._scanner:
             self._search.served_by(server)
         self.server = server
-        if self._awaited is not None:
-            self._cluster.writes.followed(self.tablet.id, self._awaited, server.uuid)
-            self._awaited = None
+        if self._awaited:
+            self._cluster.propagation.holders[self.tablet.id], self._awaited = (server.uuid, self._awaited), 0
         scanner = self._forget_scanner()
         if response.has_more_results:
             self._scanner = response.scanner_id or scanner  # only the first response has the id

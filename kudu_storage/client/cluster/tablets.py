@@ -17,6 +17,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows.router import RoutedRows, Router
@@ -60,8 +61,6 @@ class Tablet:
     avoided: set[str] = field(default_factory=set)
     is_gone: bool = False       # the master did not know it when it was last asked
     is_from_token: bool = False     # of a scan token, which may be of any age
-    # The last server that was taken for the leader, while no other is known and it has not failed (leader_search.L3).
-    former_leader: TabletServer | None = None
 
     def usable_leader(self) -> TabletServer | None:
         """Return the cached leader, or None if the master must be asked."""
@@ -74,14 +73,6 @@ class Tablet:
     def avoid(self, server: TabletServer) -> None:
         """Skip a server that is not the leader or does not respond, until the master is asked again."""
         self.avoided.add(server.uuid)
-        if server == self.former_leader:
-            self.former_leader = None
-
-    def former_leader_if(self, named: TabletServer | None) -> TabletServer | None:
-        """Return what `former_leader` becomes when the master names this leader, or none."""
-        if named is None:
-            return self.usable_leader() or self.former_leader
-        return named if named == self.former_leader else None
 
 
 class TabletMap:
@@ -93,6 +84,13 @@ class TabletMap:
         self.table = table                  # as the master described it after the tablets (T3)
         self.partition_schema = table.partition_schema
         self.router = router_of(table, self.tablets)
+
+    @cached_property
+    def gaps(self) -> list[tuple[bytes, bytes]]:
+        """The bounds of the ranges that have no partition, where another client may add one. An empty bound is open."""
+        ranges = sorted({tablet.partition.range_bounds for tablet in self.tablets})
+        starts, ends = [b"", *(end for _, end in ranges)], [*(start for start, _ in ranges), b""]
+        return [(start, end) for start, end in zip(starts, ends, strict=True) if start != end or not ranges]
 
 
 @dataclass(slots=True)
@@ -113,7 +111,6 @@ class Locations:
         self._masters = masters
         self._maps: dict[str, TabletMap] = {}
         self.loads: defaultdict[str, SharedTask[TabletMap]] = defaultdict(SharedTask)       # by table id
-        self.doubted_until = float("-inf")      # Earlier maps may lack a range to which this client's SQL has written.
 
     async def map_of(self, table: TableInfo, deadline: Deadline, *, newer_than: float = float("-inf")) -> TabletMap:
         """Return the table's map, fetching a new one unless the cached one was made after `newer_than`."""
@@ -141,11 +138,8 @@ class Locations:
         if missing := missing_partitions(table.partition_schema, (tablet.partition for tablet in found)):
             found += (Tablet(_MISSING + partition.start.hex(), 0, partition, (), None) for partition in missing)
             found.sort(key=lambda tablet: tablet.partition.start)
-        before = {tablet.id: tablet for tablet in self._maps[table.id].tablets} if table.id in self._maps else {}
         for number, tablet in enumerate(found):
             tablet.number = number
-            if tablet.id in before:
-                tablet.former_leader = before[tablet.id].former_leader_if(tablet.leader)
         self._maps[table.id] = made = TabletMap(table, found, asked_at)
         return made
 
@@ -195,7 +189,6 @@ class Locations:
         response: pb.GetTabletLocationsResponsePB = await self._masters.call("GetTabletLocations", request, deadline)
         for found in _tablets_of(response, 0):
             if found.id == tablet.id:
-                tablet.former_leader = tablet.former_leader_if(found.leader)
                 tablet.replicas, tablet.leader, tablet.is_gone = found.replicas, found.leader, False
                 tablet.avoided.clear()
                 return True

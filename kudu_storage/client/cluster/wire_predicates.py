@@ -40,6 +40,14 @@ def may_match_nan(schema: Schema, predicate: Predicate) -> bool:
     return bool(predicate.cells) and position is not None and schema.columns[position].type.name in ("FLOAT", "DOUBLE")
 
 
+def nan_filters(schema: Schema, serialized: Sequence[bytes]) -> list[Predicate]:
+    """Return a predicate that only NaN fails for each ColumnPredicatePB that compares a floating-point column."""
+    compared = {message.column for message in map(pb.ColumnPredicatePB.FromString, serialized)
+                if message.WhichOneof("predicate") in ("equality", "range", "in_list")}
+    return [Predicate(column.name, "ge", (struct.pack("<f" if column.type.name == "FLOAT" else "<d", -math.inf),))
+            for column in schema if column.name in compared and column.type.name in ("FLOAT", "DOUBLE")]
+
+
 def put_keys(schema: Schema, keys: Sequence[tuple[bytes, ...]], scan: pb.NewScanRequestPB) -> None:
     """Add the predicates that select the rows with these keys. Kudu also returns other combinations of their cells."""
     for column, cells in zip(schema.key_columns, zip(*keys, strict=True), strict=True):

@@ -329,8 +329,7 @@ class Writer:
     def _acknowledged(self, tablet: Tablet, server: TabletServer, response: pb.WriteResponsePB) -> None:
         cluster, timestamp = self._cluster, response.timestamp
         tablet.leader = server
-        cluster.writes.acknowledged_by(tablet.id, server.uuid)
-        cluster.propagation.wrote(tablet, timestamp)
+        cluster.propagation.wrote(tablet, server, timestamp)
         cluster.observe(timestamp)
 
 

@@ -125,8 +125,8 @@ _bug("keep_alive_raises", "keep_alive() raises on a healthy scan whose last batc
 _bug("waits_for_follower", "A snapshot scan waits for one follower that is cut off, and tries no other replica.",
      (f"{_CLIENT}/tablet_scan.py", "await self._after_refusal(server, trouble, deadline, what)",
       "await deadline.pause(trouble, what)"),
-     (f"{_CLIENT}/tablet_scan.py", "if (self._reads_snapshot or self.spec.is_linearizable) and",
-      "if self.spec.is_linearizable and"))
+     (f"{_CLIENT}/tablet_scan.py", "if (self._reads_snapshot or self._search is not None) and",
+      "if self._search is not None and"))
 
 BLIND_BUGS = tomllib.loads(Path(__file__).with_name("blind_bugs.toml").read_text())
 for _name, _blind in BLIND_BUGS.items():

@@ -3,19 +3,13 @@ from __future__ import annotations
 
 import pytest
 
-from sim.cluster.model.raft_history import ReplicaState, check_history, has_had_one_leader
+from sim.cluster.model.raft_history import ReplicaState, check_history
 from sim.cluster.violation import Violation
 
 LEADER = ReplicaState("host", "a", "tablet", term=2, voted_for="a", is_leader=True, last_index=9, durable_index=8,
                       durable_term=2, commit_index=6, commit_term=2, config_index=3)
 RESTARTED = LEADER._replace(is_recovered=True, is_leader=False, last_index=8, commit_index=4, commit_term=1)
 OTHER = LEADER._replace(uuid="b", voted_for="b", term=3, last_index=7, durable_index=7)
-
-
-def test_a_tablet_has_one_leader_only_while_none_steps_down_or_is_deposed():
-    assert has_had_one_leader([LEADER, OTHER, RESTARTED], [OTHER, LEADER._replace(tablet_id="other")], "tablet")
-    assert not has_had_one_leader([LEADER, OTHER], [RESTARTED], "tablet")
-    assert not has_had_one_leader([LEADER], [RESTARTED, OTHER], "tablet")
 
 
 def test_restarts_new_leaders_and_replaced_operations_are_allowed():

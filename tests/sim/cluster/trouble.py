@@ -29,11 +29,10 @@ class Trouble:
         yield
         span.end_s = now()
 
-    def has_affected(self, since_s: float, host_names: Collection[str] | None = None, *,
-                     counts_operators: bool = True) -> bool:
+    def has_affected(self, since_s: float, host_names: Collection[str] | None = None) -> bool:
         """Whether a fault has been in effect since then, on one of these hosts if any are given.
 
-        An operator's command counts as disturbing all hosts, or with `counts_operators=False` none.
+        An operator's command counts as disturbing all hosts.
         """
         if any(end_s + self._recovery_s >= since_s and (host_names is None or caller in host_names)
                for caller, end_s in journal.records("message")):
@@ -41,5 +40,5 @@ class Trouble:
         spans = [span for span in self._spans if span.end_s + self._recovery_s >= since_s]
         if host_names is None:
             return bool(spans)
-        return any((counts_operators if name is None else name in host_names) for at_s, name in disturbances
+        return any(name is None or name in host_names for at_s, name in disturbances
                    if any(span.begin_s <= at_s <= span.end_s for span in spans))

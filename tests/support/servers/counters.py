@@ -74,11 +74,10 @@ class Counter:
             self._seen = max(self._seen, count)
 
     def read(self, table: kudu.Table, *, as_range: bool = False) -> None:
-        """Add a linearizable lookup of the count to the history."""
+        """Add a default lookup of the count to the history."""
         with self._lock:
             number = self.history.invoke(False, next(self._clock))
-        row = table.get_range(0, 1, timeout=60, linearizable=True)[0] if as_range else table.get(
-            0, timeout=60, linearizable=True)
+        row = table.get_range(0, 1, timeout=60)[0] if as_range else table.get(0, timeout=60)
         with self._lock:
             self.history.applied(number, row["n"], next(self._clock))
 

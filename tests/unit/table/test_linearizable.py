@@ -40,11 +40,3 @@ async def test_an_asyncio_tablet_passes_the_option_on(tmp_path, method, argument
         assert await getattr(tablet, method)(*arguments, linearizable=True) == expected
         with pytest.raises(InvalidArgument, match="cannot have `at`"):
             await getattr(tablet, method)(*arguments, at=1, linearizable=True)
-
-
-def test_an_override_without_the_option_is_still_called(tmp_path, monkeypatch):
-    get = Tablet.get
-    monkeypatch.setattr(Tablet, "get", lambda self, key, *, at=None, timeout=None: get(self, key + 1))
-    with Tablet.open(tmp_path / "t", create=SCHEMA) as tablet:
-        tablet.insert((1,))
-        assert tablet.get_object(Key, 0) == Key(1)

@@ -80,13 +80,22 @@ async def test_concurrent_lookups_share_barriers(tmp_path: Path, monkeypatch: py
 
 
 @in_loop
-async def test_the_native_path_serves_lookups_that_require_the_leader(tmp_path: Path,
+async def test_the_only_voter_needs_no_barrier(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with group(tmp_path, 1) as (a,), lookups_at(a) as look_up:
+        await a.write(inserts((1, "one")))
+        monkeypatch.setattr(Reads, "ask", None)
+        assert [await look_up(REQUIRES_BARRIER) for _ in range(3)] == [1] * 3
+
+
+@pytest.mark.parametrize("requirement", [REQUIRES_LEADER, REQUIRES_BARRIER], ids=["leader", "barrier"])
+@in_loop
+async def test_the_native_path_serves_lookups_that_require_the_leader(tmp_path: Path, requirement: bytes,
                                                                       monkeypatch: pytest.MonkeyPatch) -> None:
     general, at_once = [], ScanService._scan_at_once
     monkeypatch.setattr(ScanService, "_scan_at_once", lambda *given: general.append(1) or at_once(*given))
     async with group(tmp_path) as (a, _, _), lookups_at(a) as look_up:
         await a.write(inserts((1, "one")))
-        assert [await look_up(REQUIRES_LEADER) for _ in range(20)] == [1] * 20
+        assert [await look_up(requirement) for _ in range(20)] == [1] * 20
     assert len(general) == 1        # which has opened the gate
 
 

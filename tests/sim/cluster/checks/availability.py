@@ -35,7 +35,7 @@ def readers_follow_a_new_leader(run: Run) -> None:
         time.sleep(_ELECTION_HEARTBEATS * run.plan.settings.heartbeat_s)
         for _ in range(_SCAN_COUNT):
             keys = list(write_some(writer, table, writer.open(table)))
-            look_up_written(reader, table, reader.open(table), keys, is_linearizable=False)
+            look_up_written(reader, table, reader.open(table), keys)
 
 
 @check(order=45)

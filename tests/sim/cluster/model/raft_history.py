@@ -43,17 +43,6 @@ def check_history(states: Iterable[ReplicaState], *, forgetful: Collection[str] 
                 raise Violation(f"a replica forgets {forgotten}\n{before}\n{after}")
 
 
-def has_had_one_leader(before: Iterable[ReplicaState], during: Iterable[ReplicaState], tablet_id: str) -> bool:
-    """Whether exactly one replica took itself for the tablet's leader at every moment of some time."""
-    leads = {state.uuid: state.is_leader for state in before if state.tablet_id == tablet_id}
-    leader_counts = {sum(leads.values())}
-    for state in during:
-        if state.tablet_id == tablet_id:
-            leads[state.uuid] = state.is_leader
-            leader_counts.add(sum(leads.values()))
-    return leader_counts == {1}
-
-
 def _check_leaders(history: list[ReplicaState]) -> None:
     leaders: dict[int, ReplicaState] = {}
     committed: dict[int, int] = defaultdict(int)        # the highest commit index that was seen in each term

@@ -69,20 +69,6 @@ class Floors(dict[int, int]):
 
 
 @dataclass(frozen=True)
-class AtLeader:
-    """What a read that is meant for the leader must see, unless the leader is in doubt while it runs.
-
-    Attributes:
-        floors: What had been acknowledged to any client when it began.
-        began_s, journal_position: When it began.
-    """
-
-    floors: Mapping[int, int]
-    began_s: float
-    journal_position: int
-
-
-@dataclass(frozen=True)
 class Read:
     """What a scan asked for and was promised.
 
@@ -93,6 +79,8 @@ class Read:
         snapshot: No write with this timestamp or a later one may be visible.
         order: 1 if the keys must ascend, and -1 if they must descend.
         is_of_copy: The rows come from a copy, which keeps them when the table or its ranges are dropped.
+        confirmed: Further floors of a read at confirmed leaders: all that anyone had written or read when it began.
+        needs_right_clocks: Those hold only while the servers accept each other's timestamps.
     """
 
     mode: str
@@ -103,7 +91,8 @@ class Read:
     snapshot: float = math.inf
     order: int = 0
     is_of_copy: bool = False
-    at_leader: AtLeader | None = None
+    confirmed: Mapping[int, int] = field(default_factory=dict)
+    needs_right_clocks: bool = False
 
 
 _NEVER_WRITTEN = (Version(0, None, until=0),)
@@ -111,14 +100,13 @@ _NEVER_WRITTEN = (Version(0, None, until=0),)
 
 class Rows:
     """Attributes:
-        acknowledged: The latest versions that were acknowledged to anyone.
         known: The latest versions that were acknowledged or read by anyone.
         defaults: By column, what a row has until a write sets that column.
         is_doomed: Whether a key's range or table is being dropped, so that the row may vanish at any time.
     """
 
     def __init__(self, is_doomed: Callable[[int], bool] = lambda key: False) -> None:
-        self.acknowledged, self.known = Floors(), Floors()
+        self.known = Floors()
         self.defaults: dict[str, object] = {}
         self.is_doomed = is_doomed
         self._versions: dict[int, tuple[Version, ...]] = {}
@@ -179,7 +167,6 @@ class Rows:
                                    Version(pending.rank + 1, results[-1][0], pending.after, until))
             self._uncertain.remove(key)
             acknowledged[key] = pending.rank + 1
-        self.acknowledged.lift(acknowledged)
         self.known.lift(acknowledged)
         return acknowledged
 

@@ -1,15 +1,18 @@
-"""A client that only reads follows the leader, and its linearizable lookups miss no write."""
+"""A client that only reads follows the leader, and misses no acknowledged write unless it asks for less."""
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
 
 import pytest
-from support.commands import run_ours
+from support.commands import run_ours, succeeds
 from support.servers.counters import Counter, create_counter
 from support.waiting import wait_until
 
@@ -18,7 +21,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage import schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.masters import Masters
-from kudu_storage.errors import KuduTimedOut
+from kudu_storage.errors import InvalidArgument, KuduTimedOut
 from sim.cluster.admin import call_server
 from sim.cluster.local_cluster import Machines, SimulatedCluster
 
@@ -81,22 +84,48 @@ READERS = {
     "get_range": lambda table: lambda: prices_of(table.get_range(1, limit=5)),
     "scan": lambda table: lambda: prices_of(table.scanner().read_all_tuples()),
     "count": lambda table: lambda: [price for price in (0, 1, 2) if table.scan(table["price"] == price).count()],
+    "ordered": lambda table: lambda: prices_of(table.scanner().ordered()),
+    "frame": lambda table: lambda: [row["price"] for row in table.to_dicts()],
     "token": lambda table: token_reader(table, "latest"),
+    "token of a snapshot": lambda table: lambda: [
+        price for token in table.scan_token_builder().set_read_mode("snapshot").build()
+        for _, price in token.into_kudu_scanner()],
     "token for its own writes": lambda table: token_reader(table, "read_your_writes"),
     "snapshot": lambda table: lambda: prices_of(table.scanner().set_read_mode("snapshot").read_all_tuples()),
 }
+# A token is of one tablet, which is chosen when the reader is made.
+OF_TABLES = [kind for kind in READERS if kind not in ("token", "token for its own writes")]
+# Each takes a table of either client and a read's options. It returns a result, and what that must be for one price.
+LOCAL_READS = {
+    "get": lambda table, price, **options: (table.get(1, **options), (1, price)),
+    "get_many": lambda table, price, **options: (table.get_many([1, 2], **options), [(1, price), None]),
+    "get_range": lambda table, price, **options: (table.get_range(**options), [(1, price)]),
+    "get_object": lambda table, price, **options: (table.get_object(Price, 1, **options), Price(1, price)),
+    "contains": lambda table, price, **options: (table.contains(1, **options), True),
+    "count": lambda table, price, **options: (table.count(**options), 1),
+    "scanner": lambda table, price, **options: (table.scanner(**options).to_rows(), [(1, price)]),
+}
+
+
+class Price(NamedTuple):
+    id: int
+    price: int
 
 
 @contextmanager
-def readers_of(cluster, name="prices"):
+def readers_of(cluster, kinds=READERS):
     """One reader of each kind, with a client of its own. Yields a function that returns what each reads."""
     with ExitStack() as stack:
-        readers = {kind: make(stack.enter_context(cluster.connect()).table(name)) for kind, make in READERS.items()}
+        readers = {kind: READERS[kind](stack.enter_context(cluster.connect()).table("prices")) for kind in kinds}
         yield lambda: {kind: read() for kind, read in readers.items()}
 
 
-def each(price):
-    return {kind: [price] for kind in READERS}
+def each(price, kinds=READERS):
+    return {kind: [price] for kind in kinds}
+
+
+def scan_command(cluster, *options):
+    return run_ours("table", "scan", cluster.master_addresses, "prices", "--timeout_ms=4000", *options)
 
 
 def test_each_kind_of_reader_leaves_a_leader_that_has_stepped_down(cluster, client):
@@ -177,23 +206,110 @@ def test_lookups_at_a_steady_leader_ask_no_master(cluster, client, monkeypatch):
         assert table.get(1) == table.get(1, linearizable=True) == (1, 0)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_a_tablet_without_a_majority_stays_readable_at_its_former_leader(cluster, client, fault):
+@pytest.mark.sampled
+@pytest.mark.parametrize("kind", READERS)
+def test_no_reader_gets_the_rows_of_a_leader_that_has_just_been_replaced(cluster, client, kind):
     table = create_prices(client)
-    with cluster.connect() as reader:
-        read, former = reader.table("prices"), cluster.leader(table)
-        assert read.get(1) == (1, 0)
-        getattr(cluster, fault)(*others(cluster, former))
-        for _ in range(30):
-            time.sleep(1)
-            assert read.get(1, timeout=0.5) == table.get(1, timeout=0.5) == (1, 0)
-        assert read.count() == 1
-        with pytest.raises(KuduTimedOut):
-            read.get(1, timeout=3, linearizable=True)
+    with readers_of(cluster, [kind]) as read:
+        assert read() == each(0, [kind])
+        _replace_at_once(cluster, table)
+        with cluster.connect() as writer:
+            writer.table("prices").upsert((1, 1))
+        assert read() == each(1, [kind])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("fault", "survivor", "has_master"), [("kill", "leader", True), ("pause", "follower", False)])
+def test_without_a_majority_a_read_fails_with_advice_that_works(cluster, client, fault, survivor, has_master):
+    table = create_prices(client)
+    with asyncio.Runner() as runner:
+        reader = runner.run(aio.connect(cluster.master_addresses).start())
+        tables = {"blocking": table, "asyncio": runner.run(reader.table("prices"))}
+        local = client.table("prices", consistency="local")
+        assert runner.run(tables["asyncio"].get(1)) == (1, 0)
+        time.sleep(2)       # The followers learn that the write is committed.
+        kept = cluster.leader(table) if survivor == "leader" else others(cluster, cluster.leader(table))[0]
+        getattr(cluster, fault)(*others(cluster, kept), *([] if has_master else cluster.masters))
+        for (client_kind, opened), read in itertools.product(tables.items(), LOCAL_READS.values()):
+            def is_right(opened=opened, read=read, client_kind=client_kind, **options):
+                found, expected = read(opened, 0, **options)
+                return (runner.run(found) if client_kind == "asyncio" else found) == expected
+
+            with pytest.raises(KuduTimedOut, match="no majority has confirmed a leader") as raised:
+                is_right()
+            assert is_right(consistency=re.search(r'consistency="(\w+)"', str(raised.value))[1])
+        assert local.to_dicts() == [{"id": 1, "price": 0}] and local.get(1) == (1, 0)
+        for options in ({"linearizable": True}, {"consistency": "linearizable"}):
+            with pytest.raises(KuduTimedOut):
+                local.get(1, **options)
         cluster.restore()
         table.upsert((1, 1))
-        assert read.get(1, linearizable=True) == (1, 1)
+        assert runner.run(tables["asyncio"].get(1)) == (1, 1)
+        runner.run(reader.close())
+
+
+@pytest.mark.slow
+def test_without_a_majority_only_the_commands_that_read_rows_fail(cluster, client):
+    table = create_prices(client)
+    cluster.kill(*others(cluster, cluster.leader(table)))
+    failed = scan_command(cluster)
+    assert failed.returncode and "price=0" not in failed.stdout and "no majority" in failed.stderr
+    done = scan_command(cluster, re.search(r"--replica_selection=\w+", failed.stderr)[0])
+    assert (done.returncode, done.stderr) == (0, "") and "price=0" in done.stdout
+    assert "UNAVAILABLE" in run_ours("cluster", "ksck", cluster.master_addresses).stdout
+    assert "unsafe_change_config" in run_ours("cluster", "doctor", cluster.master_addresses).stdout
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("kind", LOCAL_READS)
+def test_a_local_read_has_the_clients_own_writes_also_at_a_follower(cluster, client, kind):
+    table = create_prices(client)
+    for price in (1, 2):
+        table.upsert((1, price))
+        if price == 2:
+            cut_off_clients(cluster.leader(table))
+        found, expected = LOCAL_READS[kind](table, price, consistency="local")
+        assert found == expected
+
+
+def test_a_consistency_that_cannot_take_effect_is_refused(client):
+    table = create_prices(client)
+    for read in LOCAL_READS.values():
+        with pytest.raises(InvalidArgument, match='"linearizable" or "local"'):
+            read(table, 0, consistency="eventual")
+    with pytest.raises(InvalidArgument, match='"linearizable" or "local"'):
+        client.table("prices", consistency="eventual")
+    for refused in (lambda: table.count(1, consistency="local"), lambda: table.get(1, at=1, consistency="local"),
+                    lambda: table.get_range(linearizable=True, consistency="local")):
+        with pytest.raises(InvalidArgument, match="cannot be combined"):
+            refused()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ahead", range(2))
+def test_a_snapshot_has_the_writes_of_a_leader_whose_clock_is_ahead(cluster, client, ahead, tmp_path):
+    client.create_table("prices", schema_of(COLUMNS), kudu.Partitioning().add_hash_partitions("id", 6), n_replicas=1)
+    table, keys = client.table("prices"), range(30)
+
+    def export(_):
+        return succeeds("table", "export", cluster.master_addresses, "prices").count(",1\n")
+
+    def back_up(reader):
+        succeeds("table", "backup", cluster.master_addresses, "prices", str(tmp_path / "backups"))
+        client.delete_table("prices")
+        succeeds("table", "restore", str(tmp_path / "backups"), cluster.master_addresses)
+        return sum(READERS["scan"](reader.client.table("prices"))())
+
+    reads = [lambda reader, kind=kind: sum(READERS[kind](reader)()) for kind in ("ordered", "snapshot")]
+    reads += [lambda reader: sum(READERS["token of a snapshot"](reader)()), export,
+              lambda reader: sum(prices_of(reader.get_range())), back_up]
+    cluster.tservers[ahead].host.set_clock_error(4)
+    for read in reads:
+        table.upsert_many([(key, 0) for key in keys])
+        time.sleep(5)       # The other clocks pass the timestamps that they have seen.
+        with cluster.connect() as writer, cluster.connect() as reader:
+            writer.table("prices").upsert_many([(key, 1) for key in keys])
+            assert read(reader.table("prices")) == len(keys)
 
 
 @pytest.mark.slow
@@ -214,27 +330,36 @@ def test_a_reader_on_the_side_of_the_former_leader_gets_no_old_rows(cluster, cli
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["snapshot", "read_your_writes"])
-def test_a_scan_that_a_follower_can_serve_needs_no_connection_to_the_leader(cluster, client, mode):
+def test_a_scan_of_the_closest_replica_needs_no_connection_to_the_leader(cluster, client, mode):
     table = create_prices(client)
     cut_off_clients(cluster.leader(table))
-    assert table.scanner().set_read_mode(mode).read_all_tuples() == [(1, 0)]
+    assert table.scanner().set_selection("closest").set_read_mode(mode).read_all_tuples() == [(1, 0)]
 
 
-@pytest.mark.slow
-def test_a_linearizable_lookup_sees_a_range_that_was_added_a_moment_ago(cluster, client):
+@pytest.mark.parametrize("has_ranges", [False, True])
+def test_each_reader_sees_a_range_that_was_added_a_moment_ago(cluster, client, has_ranges):
     ranges = kudu.Partitioning().set_range_partition_columns("id").add_range_partition({"id": 0}, {"id": 1})
     client.create_table("prices", schema_of(COLUMNS), ranges, n_replicas=3)
-    with cluster.connect() as reader:
-        read = reader.table("prices")
-        assert read.get(1) is None
-        alterer = client.new_table_alterer(client.table("prices"))
-        alterer.add_range_partition({"id": 1}, {"id": 2})
-        alterer.alter().insert((1, 1))
-        assert read.get(1, linearizable=True) == (1, 1)
-        alterer = client.new_table_alterer(client.table("prices"))
-        alterer.add_range_partition({"id": 2}, {"id": 3})
-        alterer.alter().insert((2, 2))
-        assert read.get_range(linearizable=True) == [(1, 1), (2, 2)]
+
+    def alter(method, first):
+        getattr(alterer := client.new_table_alterer(client.table("prices")), method)({"id": first}, {"id": first + 1})
+        return alterer.alter()
+
+    if not has_ranges:
+        alter("drop_range_partition", 0)
+    with readers_of(cluster, OF_TABLES[1:]) as read, cluster.connect() as other:
+        assert not any(read().values()) and not (opened := other.table("prices")).contains(1)
+        alter("add_range_partition", 1).insert((1, 1))
+        assert opened.get(1) == (1, 1) and read() == each(1, OF_TABLES[1:])
+
+
+def test_a_scan_within_the_known_ranges_asks_no_master(client, monkeypatch):
+    ranges = kudu.Partitioning().set_range_partition_columns("id").add_range_partition({"id": 0}, {"id": 10})
+    client.create_table("prices", schema_of(COLUMNS), ranges, n_replicas=3)
+    (table := client.table("prices")).insert((1, 1))
+    assert table.count() == 1
+    monkeypatch.setattr(Masters, "call", None)
+    assert table.get_range(0, 10) == table.scan(table["id"] == 1).to_rows() == [(1, 1)]
 
 
 def _replace_at_once(cluster, table):

@@ -8,20 +8,20 @@ from dataclasses import replace
 import kudu_storage.client as kudu
 from kudu_storage.client.scanner import ScanSettings
 from kudu_storage.common.hybrid_time import from_micros, to_micros
-from sim.cluster import journal
-from sim.cluster.model.raft_history import ReplicaState, has_had_one_leader
-from sim.cluster.model.rows import AtLeader, Floors, Read
+from sim.cluster.model.rows import Floors, Read
 from sim.cluster.model.tables import Snapshot, Table
 from sim.cluster.violation import Violation
 from sim.cluster.workloads.excuses import Call, clocks_were_right
 from sim.cluster.workloads.scanners import Options, add_bound, draw_options, project, read_rows
 from sim.cluster.workloads.users import Promises, User
-from sim.cluster.world import EPOCH_S, now
+from sim.cluster.world import EPOCH_S
 
 _KeyAndValue = namedtuple("_KeyAndValue", ("key", "value"))
+_LOCAL = {"consistency": "local"}
 
 
-def draw_scan(user: User, table: Table, settings: ScanSettings, promises: Promises, call: Call) -> tuple[Read, Options]:
+def draw_scan(user: User, table: Table, settings: ScanSettings, promises: Promises, call: Call,
+              is_local: bool = False) -> tuple[Read, Options]:
     """Configure a scanner or a scan token builder. It must begin at once, because the floors are those of now."""
     rng, handle, at = user.rng, settings.table, _draw_timestamp(user, table, call)
     covers = _draw_keys(user, table, settings)
@@ -31,7 +31,8 @@ def draw_scan(user: User, table: Table, settings: ScanSettings, promises: Promis
     names = [name for name in handle.schema.names if name not in omitted]
     project(user, settings, rng.sample(names, len(names)))
     read = _read_at(user, table, "scan", at) if at else _read_now(user, table, promises, f"{options.mode} scan",
-                                                                  options.mode, options.selection)
+                                                                  options.mode, options.selection, is_local)
+    call.may_read_followers |= is_local
     read = replace(read, covers=covers, limit=options.limit, order=options.order)
     if rng.random() < 0.2:
         read = replace(read, value_min=rng.randrange(next(user.run.model.numbers)))
@@ -60,12 +61,21 @@ def _read_at(user: User, table: Table, what: str, timestamp: int) -> Read:
     return replace(read, snapshot=timestamp) if clocks_were_right(user.run) else read
 
 
-def _read_now(user: User, table: Table, promises: Promises, what: str, mode: str, selection: str) -> Read:
-    """A read at the leader sees everyone's writes. A snapshot has one leader's time, so that needs exact clocks."""
+def _read_now(user: User, table: Table, promises: Promises, what: str, mode: str = "latest", selection: str = "leader",
+              is_local: bool = False) -> Read:
+    """A default read is linearizable under any fault, unless Kudu's servers may lead. A new snapshot is never local."""
     read = Read(what, _floors(user, table, promises, mode, selection))
-    if selection != "leader" or user.run.kudu_hosts or (mode == "snapshot" and user.run.world.clock_error_s_max):
+    if selection != "leader" or user.run.kudu_hosts or (is_local and mode != "snapshot"):
         return read
-    return replace(read, at_leader=AtLeader(dict(table.rows.acknowledged), now(), journal.position()))
+    return replace(read, confirmed=dict(table.rows.known), needs_right_clocks=mode == "snapshot")
+
+
+def _draw_consistency(user: User, call: Call, at: int | None, *, may_be_strict: bool = True) -> dict[str, object]:
+    """Return the arguments of a read of the latest rows. Mostly there are none."""
+    strict = [{"linearizable": True}] if may_be_strict and not user.run.kudu_hosts else []
+    options = {} if at else user.rng.choice([{}, {}, {}, {"consistency": "linearizable"}, _LOCAL, *strict])
+    call.may_read_followers = at is not None or options == _LOCAL
+    return options
 
 
 def _floors(user: User, table: Table, promises: Promises, mode: str, selection: str) -> Floors:
@@ -106,26 +116,9 @@ def _checked[T](user: User, table: Table, read: Read, check: Callable[[Read], T]
     """Check a read that has just ended against all that it was promised."""
     if not clocks_were_right(user.run):     # They may have gone wrong during the read.
         read = replace(read, snapshot=Read.snapshot)
-    if read.at_leader is None:
-        return check(read)
-    try:
-        return check(replace(read, floors=Floors(read.floors).lift(read.at_leader.floors)))
-    except Violation:
-        if not _was_leader_in_doubt(user, table, read.at_leader):
-            raise
-    user.run.counts["reads that missed a write while the leader was in doubt"] += 1
-    return check(read)
-
-
-def _was_leader_in_doubt(user: User, table: Table, read: AtLeader) -> bool:
-    """Whether a tablet had no leader or a deposed one that did not know, or a fault may have hidden the leader."""
-    hosts = [host.name for host in user.run.world.hosts]
-    if not user.is_strict and user.run.trouble.has_affected(read.began_s, hosts, counts_operators=False):
-        return True
-    before = list(map(ReplicaState._make, journal.records("replica", end=read.journal_position)))
-    during = list(map(ReplicaState._make, journal.records("replica", read.journal_position)))
-    placements = user.tablets(user.client.open_table(table.name, table.id))
-    return not all(has_had_one_leader(before, during, tablet.id) for tablet, _ in placements)
+        if read.needs_right_clocks:
+            return check(read)
+    return check(replace(read, floors=Floors(read.floors).lift(read.confirmed)))
 
 
 def check_rows(user: User, table: Table, read: Read, columns: list[str], rows: list[tuple]) -> Floors:
@@ -139,9 +132,9 @@ def _check_count(user: User, table: Table, read: Read, count: int) -> None:
 
 
 def scan_some(user: User, table: Table, handle: kudu.Table, *, is_slow: bool = False) -> None:
-    promises = user.promises[table.id]
-    with user.call("a scan", table, handle).judged() as call, handle.scanner() as scanner:
-        read, options = draw_scan(user, table, scanner, promises, call)
+    promises, asked = user.promises[table.id], user.rng.choice(({}, {}, {}, _LOCAL))
+    with user.call("a scan", table, handle).judged() as call, handle.scanner(**asked) as scanner:
+        read, options = draw_scan(user, table, scanner, promises, call, asked == _LOCAL)
         if is_slow:
             scanner.set_batch_size_bytes(1)
         if user.rng.random() < 0.1:
@@ -151,10 +144,7 @@ def scan_some(user: User, table: Table, handle: kudu.Table, *, is_slow: bool = F
 
 
 def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
-    """A lookup promises what a scan of the leaders does. Some keys have no row, or no range.
-
-    A linearizable one sees all that anyone has written or read before it, whatever the faults.
-    """
+    """A lookup promises what a scan of the leaders does. Some keys have no row, or no range."""
     rng, promises = user.rng, user.promises[table.id]
     way = rng.choice(("get_many", "get_many", "get_range", "get", "get_object", "contains", "count"))
     if way == "get_range":
@@ -165,15 +155,13 @@ def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
     covered = {key for key in chosen if not table.has_ids or key in table.ids}
     with user.call("a lookup", table, handle).judged() as call:
         at = _draw_timestamp(user, table, call)
-        call.may_read_followers = at is not None
-        read = _read_at(user, table, "lookup", at) if at else _read_now(user, table, promises, "lookup", "latest",
-                                                                        "leader")
+        options = _draw_consistency(user, call, at, may_be_strict=way != "count")
+        read = _read_at(user, table, "lookup", at) if at else _read_now(user, table, promises, "lookup",
+                                                                        is_local=options == _LOCAL)
         if way == "count":
-            _check_count(user, table, read, handle.count(at))
+            _check_count(user, table, read, handle.count(at, **options))
             return
-        options = {"at": at, "timeout": call.draw_timeout_s(rng)}
-        if at is None and not user.run.kudu_hosts and rng.random() < 0.5:
-            read, options["linearizable"] = Read("linearizable lookup", dict(table.rows.known)), True
+        options = {**options, "at": at, "timeout": call.draw_timeout_s(rng)}
         read = replace(read, covers=covered.__contains__)
         if way == "contains":
             _check_count(user, table, read, handle.contains(keys[0], **options))
@@ -190,7 +178,7 @@ def look_up_some(user: User, table: Table, handle: kudu.Table) -> None:
 
 
 def _look_up_range(user: User, table: Table, handle: kudu.Table) -> None:
-    """It promises what an ordered scan does, unless it is linearizable."""
+    """It promises what an ordered scan does. A local one promises what a lookup does."""
     rng, promises = user.rng, user.promises[table.id]
     first, second, third = sorted(rng.choices(table.rows.keys() or [0], k=3))
     tests = {"lower": (first, first.__le__), "after": (first, first.__lt__), "prefix": (second, second.__eq__),
@@ -199,25 +187,21 @@ def _look_up_range(user: User, table: Table, handle: kudu.Table) -> None:
     names, limit = [name for name in handle.schema.names if name != "blob"], rng.choice((None, 1, 20))
     with user.call("a lookup of a range", table, handle).judged() as call:
         at = _draw_timestamp(user, table, call)
-        is_linearizable = at is None and not user.run.kudu_hosts and rng.random() < 0.5
-        call.may_read_followers = True
-        if is_linearizable:
-            read = Read("linearizable range", dict(table.rows.known))
-        else:
-            read = _read_at(user, table, "range", at) if at else _read_now(user, table, promises, "range", "snapshot",
-                                                                           "leader")
+        options = _draw_consistency(user, call, at)
+        call.may_read_followers, is_local = True, options == _LOCAL
+        read = _read_at(user, table, "range", at) if at else _read_now(
+            user, table, promises, "range", "latest" if is_local else "snapshot", is_local=is_local)
         read = replace(read, covers=lambda key: all(tests[name][1](key) for name in bounds), limit=limit, order=1)
         rows = handle.get_range(**{name: tests[name][0] for name in bounds}, limit=limit, columns=names, at=at,
-                                timeout=call.draw_timeout_s(rng), linearizable=is_linearizable)
+                                timeout=call.draw_timeout_s(rng), **options)
         promises.read.lift(check_rows(user, table, read, names, rows))
 
 
-def look_up_written(user: User, table: Table, handle: kudu.Table, keys: list[int], *, is_linearizable: bool) -> None:
+def look_up_written(user: User, table: Table, handle: kudu.Table, keys: list[int]) -> None:
     """Look up keys that another client has just written. Nothing else in this call could refresh the locations."""
     with user.call("a lookup of another client's keys", table, handle).judged() as call:
-        read = Read("linearizable lookup", dict(table.rows.known)) if is_linearizable else _read_now(
-            user, table, user.promises[table.id], "lookup", "latest", "leader")
-        rows = handle.get_many(keys, timeout=call.draw_timeout_s(user.rng), linearizable=is_linearizable)
+        read = _read_now(user, table, user.promises[table.id], "lookup")
+        rows = handle.get_many(keys, timeout=call.draw_timeout_s(user.rng))
         check_rows(user, table, replace(read, covers=keys.__contains__), handle.schema.names, list(filter(None, rows)))
 
 

@@ -47,11 +47,10 @@ def scan_rows(run: Run, rng: random.Random) -> None:
 @workload(weight=2)
 def only_look_up(run: Run, rng: random.Random) -> None:
     """No write or scan of its own tells this client of a new leader. Another one writes before each round."""
-    is_linearizable = not run.kudu_hosts and rng.random() < 0.4
     with connected(run, rng) as reader, connected(run, rng) as writer:
         for table, handle in writer.rounds():
             if (opened := reader.open(table)) is not None and (keys := list(write_some(writer, table, handle))):
-                look_up_written(reader, table, opened, rng.choice((keys, keys[-1:])), is_linearizable=is_linearizable)
+                look_up_written(reader, table, opened, rng.choice((keys, keys[-1:])))
 
 
 @workload()
@@ -108,7 +107,7 @@ def write_to_leader(user: User, table: Table, handle: kudu.Table, placement: Pla
     """Returns the UUID of the server that has acknowledged the write, and must show it from now on."""
     tablet, holds = placement
     acknowledged = write_some(user, table, handle, "frame")     # which takes one RPC for each tablet
-    leader = user.client.cluster.writes.server_of(tablet.id)
+    leader = user.client.cluster.propagation.holders.get(tablet.id, (None,))[0]
     if leader is not None:
         table.served[leader].lift({key: rank for key, rank in acknowledged.items() if holds(key)})
     return leader
