@@ -8,7 +8,6 @@ from typing import Any, Final, Self
 
 from kudu_servers.node.home import Home
 from kudu_servers.node.local_reads import MISS, LocalReader
-from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
@@ -25,6 +24,7 @@ from kudu_storage.common.times import Duration
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At
 from kudu_storage.table.result import Row
+from kudu_storage.tablet.scans.range_reads import Blocks
 
 _LOCAL: Final = ReadLevel.LOCAL
 
@@ -88,7 +88,7 @@ class NodeTable(_Lookups, Table):
         found = self._find_here(keys, timeout)
         return found if isinstance(found, list) else self.client._run_direct(found)
 
-    def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> list[ColumnBlock]:
+    def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> Blocks:
         if self._is_here(level) and (
                 blocks := self._local.get_range(self._local.replicas_for(keys), keys, waits=True)) is not None:
             return blocks
@@ -115,8 +115,7 @@ class AsyncNodeTable(_Lookups, aio.Table):
         found = self._find_here(keys, timeout)
         return found if isinstance(found, list) else await complete(found)
 
-    async def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None,
-                          level: ReadLevel) -> list[ColumnBlock]:
+    async def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> Blocks:
         """A local range that is long or needs the disk is read in a thread."""
         if self._is_here(level):
             tablets = self._local.replicas_for(keys)
