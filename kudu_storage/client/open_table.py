@@ -71,7 +71,7 @@ def _snapshot_time(at: int | datetime.datetime | None) -> int | None:
 class OpenTable:
     """A table's metadata at the time it was opened."""
 
-    client: Any
+    client: Any = None      # The tables that commands and DDL alter have none.
 
     consistency: Consistency = "linearizable"
     """The default of the table's lookups and scans."""
@@ -121,7 +121,7 @@ class OpenTable:
 
     @cached_property
     def _bound_leniency(self) -> Leniency:
-        return Leniency.of_bounds(self.client.settings.strict_values)
+        return Leniency.of_bounds(self.client is None or self.client.settings.strict_values)
 
     @property
     def _identity(self) -> Hashable:

@@ -6,7 +6,6 @@ import random
 import struct
 from collections.abc import Iterator
 from decimal import Decimal
-from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -44,7 +43,6 @@ def build_schema() -> kudu.Schema:
 SCHEMA = build_schema()
 COLUMNS = {column.name: column for column in SCHEMA}
 TABLE = OpenTable(TableInfo("id", "table", SCHEMA, PartitionSchema(SCHEMA, (), ()), 1))
-TABLE.client = SimpleNamespace(settings=SimpleNamespace(strict_values=None))
 
 
 @pytest.fixture(scope="module")
