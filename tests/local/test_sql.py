@@ -69,8 +69,9 @@ def traffic(monkeypatch: pytest.MonkeyPatch) -> Traffic:
 
     def counted(scan: TabletScan, response: Any) -> Any:
         block = taken(scan, response)
-        seen.tablets.add(scan.tablet.id)
-        seen.columns.update(block.schema.names)
+        if scan.spec.limit != 0:        # which only confirms a leader before the snapshot is chosen
+            seen.tablets.add(scan.tablet.id)
+            seen.columns.update(block.schema.names)
         seen.row_count += len(block)
         return block
 
