@@ -148,7 +148,7 @@ for i in range(200):
     assert len(rows_of(table)) == 200
 
 
-@pytest.mark.parametrize("ends", ["fetched", "dropped", "with the program"])
+@pytest.mark.parametrize("ends", ["fetched", "dropped", "by an exception"])
 def test_unreported_background_errors_are_logged(ends: str, client: kudu.Client, table: kudu.Table,
                                                  caplog: pytest.LogCaptureFixture) -> None:
     sessions = [client.new_session("background", mutation_buffer_watermark=0)]
@@ -160,8 +160,10 @@ def test_unreported_background_errors_are_logged(ends: str, client: kudu.Client,
     if ends == "dropped":
         sessions.clear()
         wait_until(lambda: (gc.collect(), caplog.text or None)[1], "the session's end")
+        with pytest.raises(kudu.KuduBadStatus, match="key already present"):
+            client.close()
     else:
-        sessions[0].end()
+        sessions[0].__exit__(OSError, OSError(), None)
     assert caplog.text.count("key already present") == (ends != "fetched")
 
 
