@@ -3,7 +3,7 @@
     python bench versions OLD_CHECKOUT NEW_CHECKOUT... [--rounds 15] [--dir DIR] [--only log,writes,rows,group]
 
 Each checkout has a process, and the processes take turns. Nothing is synced, and no maintenance runs by itself. Prints
-CPU time of all threads, and its ratio to the first checkout's in the same round. Uses only what 0.1.0 had.
+CPU time of all threads, and its ratio to the first checkout's in the same round. Uses only what 0.7.0 has.
 Needs pyarrow.
 """
 from __future__ import annotations
@@ -114,7 +114,7 @@ def write_by_session(tablet: Any, session: Any, batch: list[dict[str, object]]) 
 def rows_turn(directory: Path) -> Figures:
     """The life of a table's rows. Figures are for one row."""
     from kudu_storage import Tablet
-    from kudu_storage.bootstrap import replay
+    from kudu_storage.replay import replay
 
     figures: Figures = {}
     first, second = shuffled_rows(1), shuffled_rows(2)

@@ -1,7 +1,6 @@
 """The Raft layer above kudu_storage: the core, its transport, a group's members, and replicated state machines.
 
-Public names are imported on first use, so importing this package does not load asyncio. The servers and
-tablet copy are in kudu_servers; their names here are those of earlier releases.
+Public names are imported on first use, so importing this package does not load asyncio.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
 from __future__ import annotations
@@ -21,36 +20,29 @@ from kudu_storage.errors import (
     WithinStateMachine,
     WrongLoop,
 )
-from kudu_storage.former_names import keep_importable
 
 if TYPE_CHECKING:
     from consensus.client.client import ReplicaClient, connect
-    from consensus.local import LocalCluster
-    from consensus.master import Master
     from consensus.replica.backups import restore
     from consensus.replica.disk_machine import DiskStateMachine
     from consensus.replica.monitoring import asgi_app, wsgi_app
     from consensus.replica.replica import RaftReplica
     from consensus.replica.state_machine import StateMachine
     from consensus.transport.memory import MemoryNetwork
-    from consensus.tserver.server import TabletServer
     from kudu_storage.rpc.certificate_files import Tls
 
-__all__ = ["Aborted", "DiskStateMachine", "LocalCluster", "Master", "MemoryNetwork", "NotLeader", "ProposalsFull",
+__all__ = ["Aborted", "DiskStateMachine", "MemoryNetwork", "NotLeader", "ProposalsFull",
            "RaftReplica", "ReplicaClient", "ReplicaClosed", "ReplicaFailed", "RequestDenied", "ResultUnavailable",
-           "StateDiverged", "StateMachine", "TabletServer", "Timeout", "Tls", "WithinStateMachine", "WrongLoop",
+           "StateDiverged", "StateMachine", "Timeout", "Tls", "WithinStateMachine", "WrongLoop",
            "asgi_app", "connect", "restore", "wsgi_app"]
 
-_MODULES = ("raft", "tablet_copy", "transport")
+_MODULES = ("raft", "transport")
 _LAZY = {"RaftReplica": "consensus.replica.replica", "StateMachine": "consensus.replica.state_machine",
          "DiskStateMachine": "consensus.replica.disk_machine", "Tls": "kudu_storage.rpc.certificate_files",
-         "MemoryNetwork": "consensus.transport.memory", "TabletServer": "consensus.tserver.server",
-         "Master": "consensus.master", "LocalCluster": "consensus.local",
+         "MemoryNetwork": "consensus.transport.memory",
          "ReplicaClient": "consensus.client.client", "connect": "consensus.client.client",
          "restore": "consensus.replica.backups",
          "asgi_app": "consensus.replica.monitoring", "wsgi_app": "consensus.replica.monitoring"}
-
-keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

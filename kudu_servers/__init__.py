@@ -8,8 +8,6 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from kudu_storage.former_names import keep_importable
-
 if TYPE_CHECKING:
     from kudu_servers.local.cluster import LocalCluster
     from kudu_servers.master.server import Master
@@ -24,8 +22,6 @@ _LAZY = {"LocalCluster": "kudu_servers.local.cluster", "Master": "kudu_servers.m
          "Node": "kudu_servers.node.node", "NodeStatus": "kudu_servers.node.status",
          "NodeTable": "kudu_servers.node.tables", "AsyncNodeTable": "kudu_servers.node.tables",
          "TabletServer": "kudu_servers.tserver.server"}
-
-keep_importable(__name__)
 
 
 def __getattr__(name: str) -> Any:

@@ -6,7 +6,9 @@ PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a p
 """
 from __future__ import annotations
 
-from kudu_storage import former_names
+import sys
+
+from kudu_storage import included_files
 from kudu_storage.common.version import __version__
 
 __all__ = ["AsyncTableProtocol", "AsyncTablet", "FormerName", "Log", "LogCache", "RetentionPolicy", "Schema",
@@ -23,7 +25,7 @@ _LAZY = {
     "repair": "archive.repairing", "schema_builder": "schema.builder", "schema_of": "table.schemas",
 }
 
-former_names.keep_importable(__name__)
+sys.meta_path.insert(0, included_files.Importer)
 
 
 def __getattr__(name: str) -> object:

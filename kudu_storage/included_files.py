@@ -1,10 +1,14 @@
 """The Cython files that Python imports by their own names, although their package's `_extension.pyx` includes them.
 
 `from kudu_storage._native.wal.writer import Append` leads a reader to writer.pyx, and a type checker to writer.pyi. At
-run time, the importer in former_names.py makes that name an alias of the extension module.
+run time, the importer below makes that name an alias of the extension module.
 """
 from __future__ import annotations
 
+import importlib
+import sys
+from importlib.machinery import ModuleSpec
+from types import ModuleType
 from typing import Final
 
 # Package -> its included files that have a stub. tests/tidy/test_extensions.py compares this with the tree.
@@ -44,3 +48,21 @@ INCLUDED_FILES: Final = {
 }
 EXTENSION_OF: Final = {f"{package}.{name}": f"{package}._extension"
                        for package, names in INCLUDED_FILES.items() for name in names.split()}
+
+
+class Importer:
+    """A finder and loader that puts an extension module into `sys.modules` under the name of an included file."""
+
+    @classmethod
+    def find_spec(cls, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, cls) if name in EXTENSION_OF else None  # type: ignore[arg-type]
+
+    @staticmethod
+    def create_module(spec: ModuleSpec) -> None:
+        return None
+
+    @staticmethod
+    def exec_module(module: ModuleType) -> None:
+        current = sys.modules[module.__name__] = importlib.import_module(EXTENSION_OF[module.__name__])
+        # A thread that began the same import meanwhile gets the placeholder that it found in sys.modules.
+        vars(module)["__getattr__"] = lambda name: getattr(current, name)

@@ -26,7 +26,7 @@ from consensus.replica.backups import Backup, NewDirectory
 from consensus.replica.readiness import BEHIND
 from consensus.replica.recovery import tablet_id_of
 from consensus.replica.snapshots import decode
-from consensus.transport.client_wire import CHECK_REQUEST, PROBE_REQUEST
+from consensus.transport.client_wire import CHECK_REQUEST
 from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
@@ -40,7 +40,6 @@ from kudu_storage.errors import (
     NotLeader,
     RequestDenied,
     Timeout,
-    Unsupported,
 )
 from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
 
@@ -48,8 +47,6 @@ LONG_TIMEOUT_S: Final = 600.0       # for the calls that read an entire state
 _STATUS_S: Final = 2.0
 _HANDOVER_S: Final = 4.0
 _PAUSE_S: Final = 0.1
-# Members of release 0.6.0 or older do not say that these refusals are temporary.
-_FORMERLY_UNMARKED: Final = ("CHANGE_PENDING", "TRANSFERRING", "LEARNER_IS_EMPTY")
 
 
 class AdminCalls:
@@ -118,24 +115,14 @@ class AdminCalls:
         leader, begun_s = status.leader, clock()
         try:
             async with _limited(limit_s):
-                probe_index = await self._probe(addresses[leader], views)
+                probe_index = int(await self._session().command(addresses[leader], None, "probe"))
         except KuduStorageError as error:
             return with_problems(status, {leader: f"it has not committed an empty operation: {error_text(error)}"})
-        index = probe_index or views[leader]["commit_index"]
-        while behind(status, index) and (waited_s := clock() - begun_s) < limit_s:
+        while behind(status, probe_index) and (waited_s := clock() - begun_s) < limit_s:
             await asyncio.sleep(min(_PAUSE_S / 20 + waited_s, _PAUSE_S))
             addresses, views = await self._views(seconds, views)
             status = group_status(addresses, views)
-        return with_problems(status, behind(status, index), probe_index)
-
-    async def _probe(self, address: str, views: Mapping[str, Any]) -> int | None:
-        """Have the leader append an empty operation. Returns its index, or None if earlier releases allow none."""
-        with contextlib.suppress(Unsupported):
-            return int(await self._session().command(address, None, "probe"))
-        if all(isinstance(view, dict) for view in views.values()):      # Release 0.3.0 would apply the request.
-            with contextlib.suppress(InvalidArgument, RequestDenied):       # version_needed() has rejected it.
-                return await self._session().mark(address, PROBE_REQUEST)
-        return None
+        return with_problems(status, behind(status, probe_index), probe_index)
 
     async def aadd(self, name: str, address: str, *, learner: bool = False,
                    timeout: Duration | None = TIMEOUT_S) -> None:
@@ -249,7 +236,7 @@ class AdminCalls:
                     with contextlib.suppress(TimeoutError):     # The successor may crash before its election.
                         async with asyncio.timeout(_HANDOVER_S):
                             await self._at(None, causes, "transfer", successor)
-                elif not (error.is_temporary or error.reason in _FORMERLY_UNMARKED):
+                elif not error.is_temporary:
                     raise
             await asyncio.sleep(_PAUSE_S)
 

@@ -153,8 +153,7 @@ class Session:
         try:
             reply = await channel.call(self._methods.admin, encode_value(list(command)), timeout_s=timeout)
         except NoSuchMethod:
-            raise NotFound(f"the server at {address} has no member of the group {self._group!r}, or runs a release "
-                           "before 0.5.0") from None
+            raise NotFound(f"the server at {address} has no member of the group {self._group!r}") from None
         except AuthenticationRefused:
             if self._tls is None or is_retry:
                 raise
@@ -263,7 +262,7 @@ class Session:
             await channel.close()
 
     async def _status_of(self, channel: Channel, timeout_s: float) -> Any:
-        """Returns None for a member of release 0.4.0, or a server without the group. Raises RpcError."""
+        """Returns None for a server without the group. Raises RpcError."""
         try:
             reply = await channel.call(self._methods.admin, encode_value(["status"]), timeout_s=timeout_s)
             return result_of(decode_response(reply.message)[1])
@@ -324,7 +323,7 @@ class Session:
                 raise error
             if all(isinstance(why, NoSuchMethod) for why in obstacles.values()):
                 raise NotFound(f"no server at {', '.join(self._addresses)} serves the group {self._group!r}",
-                               advice="the replicas' group name; they need release 0.4.0 or later") from None
+                               advice="the replicas' group name") from None
         self._leave(address, original)
 
     async def _refresh_tls(self) -> None:
@@ -356,7 +355,7 @@ class Session:
             channel.start_call(self._methods.members, b"", self._learn_members, timeout_s=_ATTEMPT_S)
 
     def _learn_members(self, reply: Reply | RpcError) -> None:
-        if isinstance(reply, RpcError):     # A member of release 0.4.0 lacks the method.
+        if isinstance(reply, RpcError):
             return
         with contextlib.suppress(BadFrame):
             members = result_of(decode_response(reply.message)[1])

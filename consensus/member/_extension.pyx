@@ -33,7 +33,6 @@ from kudu_storage.errors import (
     Aborted, InternalError, InvalidArgument, KuduStorageError, LogBackpressure, NoSpace, OutOfMemory, ProposalsFull,
     Timeout,
 )
-from kudu_storage.former_names import logger_name
 
 include "_log_port.pyx"
 include "_driver.pyx"

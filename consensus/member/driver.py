@@ -63,9 +63,8 @@ from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
 from consensus.raft.timing import Timing, bounded
 from consensus.transport.ports import CoalescingTransport
 from kudu_storage.errors import Collected, CorruptionError, KuduStorageError
-from kudu_storage.former_names import logger_name
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 # Per-batch inputs, for which the clock's last reading suffices: on a leader it is at most a heartbeat old.
 _TIMELESS: Final = frozenset({UpdateRequest, UpdateResponse, LogDurable, Sent})
 

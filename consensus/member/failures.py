@@ -16,9 +16,8 @@ from typing import Final, NamedTuple
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import UpdateResponse, VoteResponse
 from consensus.raft.refusals import UpdateError
-from kudu_storage.former_names import logger_name
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 RESPONSE_TYPES: Final = frozenset({SendFailed, UpdateResponse, VoteResponse})
 _LOGGED_TEXTS_KEPT: Final = 4
 _RECOVERY_LOG_INTERVAL: Final = timedelta(seconds=5)

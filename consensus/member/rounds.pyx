@@ -12,7 +12,7 @@ Runs on one loop's thread.
 """
 
 TICKS_PER_S = 64
-_log = logging.getLogger(logger_name("consensus.member.rounds"))
+_log = logging.getLogger("consensus.member.rounds")
 
 
 @cython.final

@@ -8,7 +8,7 @@ C2  An own error, a voter that differs, or the first use of a code version puts 
 C3  A leader whose followers are late goes on without them, and only the calls whose operations have raised still wait.
     It never goes on while a voter disputes an outcome, unless that is a success which it may have acknowledged.
     Nor does it after a suspect error (C8), or before the members have compared the state with which they began.
-C5  A voter that has no record of an operation, such as one of release 0.4.0, abstains. If all that respond agree,
+C5  A voter that has no record of an operation abstains. If all that respond agree,
     abstentions count towards their majority. A voter that has diverged abstains from the operations after those that it
     had agreed on, because the snapshot that it waits for needs an agreement.
 C6  An outcome that a voter has agreed on, or this member before a restart, is final and beats all votes. Outcomes are

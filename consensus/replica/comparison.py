@@ -587,11 +587,6 @@ class Comparison:
         if core.agreed_index < reached > self._wanted_index:
             self._want(reached)
         outcomes = self._outcomes().part(first, reported_index(), _ERRORS_SENT_MAX)
-        if not extras and outcomes.errors and self.ask:      # Release 0.5.0 would stop for a renamed class.
-            try:
-                outcomes = outcomes.in_words_of((await self._fetch(member, speaker, [first, 0, False]))[0])
-            except (RpcError, *MALFORMED) as error:
-                raise ReplicaClosed(f"the replica cannot ask {speaker} for its own errors: {error}") from None
         if self._stored.uses != self.versions.uses:
             await self._try_to_store()
         if member is not self._member:

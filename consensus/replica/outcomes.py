@@ -25,7 +25,7 @@ _STATE_HASH: Final = "#"
 
 
 def error_outcome(error: BaseException, fingerprint: object) -> str:
-    """The class is only for messages and for release 0.5.0. The fingerprint is hashed, since it may have user data."""
+    """The class is only for messages. The fingerprint is hashed, since it may have user data."""
     digest = "" if fingerprint is None else hashlib.sha256(ascii(fingerprint).encode()).hexdigest()[:12]
     return f"{type(error).__name__}\t{digest}{SUSPECT if is_suspect(error) else ''}"
 
@@ -125,13 +125,6 @@ class Outcomes:
 
     def rolled_back(self) -> dict[int, str]:
         return {at: error for at, error in zip(self.indexes, self.errors, strict=True) if error.endswith(ROLLED_BACK)}
-
-    def in_words_of(self, other: Outcomes) -> Outcomes:
-        """Return these outcomes as far as `other` goes, with its names for the errors that both have."""
-        part = self.part(0, other.last)
-        part.errors = [mine if may_differ(mine, theirs) else theirs
-                       for mine, theirs in zip(part.errors, map(other.at, part.indexes), strict=True)]
-        return part
 
 
 def resolve(votes: dict[str, str]) -> dict[str, str]:

@@ -5,8 +5,8 @@ Each group has a service of its own name. Numbers are little-endian.
     Propose     16 REQUEST_PREFIX | 16 client id | u64 sequence | u64 first incomplete | u64 known index | payload
     Query       payload
     ReadIndex   nothing
-    Members     nothing; its outcome is a dict of their names and addresses (since release 0.5.0)
-    Admin       a command's name and its arguments, as plain data (replica/admin_service.py; since release 0.5.0)
+    Members     nothing; its outcome is a dict of their names and addresses
+    Admin       a command's name and its arguments, as plain data (replica/admin_service.py)
     response    u64 log index | an outcome: one byte for its kind, and its data
 
 A Propose request is logged as it is, so that every member learns its id with its payload. The errors of a replica, such
@@ -30,7 +30,7 @@ _BYTES, _VALUE, _ERROR = b"b", b"v", b"e"
 STALE: Final = b"s"
 # The request at which each member hashes its state. It is always stale, so no release passes it to apply().
 CHECK_REQUEST: Final = REQUEST_HEADER.pack(REQUEST_PREFIX, b"state hash check", 0, 1, 0)
-# A stale request that does nothing, for a leader of release 0.5.0, which lacks the command "probe".
+# A stale request that does nothing. Logs that release 0.5.0 wrote can have it.
 PROBE_REQUEST: Final = REQUEST_HEADER.pack(REQUEST_PREFIX, b"commit and apply", 0, 1, 0)
 
 

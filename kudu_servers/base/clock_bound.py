@@ -18,14 +18,13 @@ from consensus.member.clock import elapsed_us
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
 
 # Less than a process needs to start, so a restart does not push the clock ahead of the machine's.
 _AHEAD: Final = from_micros(100_000)
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class ClockBound:

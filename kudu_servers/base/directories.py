@@ -16,7 +16,6 @@ from pathlib import Path
 
 from kudu_servers.base.mount_points import record_mount_points, unmounted_roots
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, MissingKey, NotFound, Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.extension import add_data_directories, has_data_directory, leave_lost_directories
 from kudu_storage.fs.file_system import all_roots, contents, format_file_system, server_instance
@@ -27,7 +26,7 @@ from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.tenancy import Tenant, open_tenant
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def open_directories(roots: ServerRoots, block_manager: str, umask: str, disk: Disk | None,

@@ -7,12 +7,11 @@ from typing import Final
 
 from kudu_servers.base.flags import Flag, Flags
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.key_providers import DEFAULT_PROVIDER_WARNING, DefaultProvider, KeyProvider, UnnamedProvider
 from kudu_storage.keys.options import KeyOptions
 from kudu_storage.rpc.negotiation import Keytab
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 ENCRYPTION_FLAGS: Final = (
     Flag("encrypt_data_at_rest", False,

@@ -10,7 +10,6 @@ from kudu_servers.base.flags import Flags
 from kudu_storage.common.hybrid_clock import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import InvalidArgument, Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Handler, Request, Service, with_messages
@@ -19,7 +18,7 @@ from kudu_storage.tablet.scheduler import Scheduler
 # ServerClock for other servers, which need not be in --user_acl. It reports the system clock, even if the hybrid clock
 # is ahead.
 CLOCK_SERVICE: Final = "kudu_storage.ClockService"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def clock_service() -> Service:

@@ -11,10 +11,8 @@ from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.base.server import ServerBase
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.former_names import keeps_former_module
 
 
-@keeps_former_module
 class Server(ABC):
     """Base class of `TabletServer` and `Master`."""
 

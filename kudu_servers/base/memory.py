@@ -28,7 +28,6 @@ from kudu_storage._native.wal import batch
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
-from kudu_storage.former_names import logger_name
 from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.tablet.scheduler import Scheduler
@@ -49,7 +48,7 @@ _IDLE_AFTER_S: Final = 3.0              # without a change in size
 _POOL_INTERVAL_S: Final = 60.0
 _TRIM_INTERVAL_S: Final = 0.25
 _TRIM_TIME_SHARE: Final = 0.005
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class MemoryLimit:

@@ -10,14 +10,13 @@ import os
 from pathlib import Path
 
 from kudu_storage.errors import BadChecksum, BadFormat, DiskError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.extension import has_data_directory
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.fs.roots import ServerRoots
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def unmounted_roots(roots: ServerRoots) -> dict[Path, str]:

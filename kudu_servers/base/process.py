@@ -27,7 +27,6 @@ from kudu_servers.base.systemd import keep_systemd_informed
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import server_roots
 
@@ -44,7 +43,7 @@ _YOUNG_OBJECTS_MAX: Final = 5000
 # Older generations are collected after this many collections of the next younger one. With Python's default of ten,
 # deleted replicas and closed connections to peers would wait for hours.
 _YOUNGER_COLLECTIONS_MAX: Final = 2
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def run_until_signal(server: Server, flags: Flags, name: str) -> None:

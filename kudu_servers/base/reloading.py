@@ -19,12 +19,11 @@ from typing import Any, Final
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 
 _INTERVAL_S: Final = 1.0
 _RETRY_INTERVALS_MAX: Final = 60
 type _Versions = list[tuple[int, ...] | None]
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Watch[Loaded]:

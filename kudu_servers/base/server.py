@@ -45,7 +45,6 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.version import __version__
 from kudu_storage.errors import ConnectionLost, InvalidArgument
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.roots import server_roots
@@ -68,7 +67,7 @@ _UPDATE_TIMEOUT_S: Final = 30.0     # Kudu's --consensus_rpc_timeout_ms
 _GRACE_S: Final = 1.0               # for responses in flight when the server stops
 _IDLE_S_MIN: Final = 0.1            # Kudu looks for idle connections at this interval
 _WEB_PORT_ABOVE: Final = 1000       # Kudu's pages are at 8050 and 8051, its RPC at 7050 and 7051
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class ServerBase:

@@ -19,7 +19,6 @@ from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.files.space import DiskSpace, disk_space
 from kudu_storage.protos import pb
@@ -30,7 +29,7 @@ _INTERVAL_MIN_S: Final = 0.05
 _INTERVAL_MAX_S: Final = 5.0
 _INTERVAL_WHEN_SHORT_S: Final = 0.5
 _NO_LIMIT: Final = 1 << 62
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class SpaceMonitor:

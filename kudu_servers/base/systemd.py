@@ -13,11 +13,10 @@ from contextlib import suppress
 from typing import Final
 
 from kudu_servers.base.lifecycle import Server
-from kudu_storage.former_names import logger_name
 
 _STARTING_POLL_S: Final = 0.05
 _POLL_S: Final = 1.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 async def keep_systemd_informed(server: Server) -> None:

@@ -15,12 +15,11 @@ from typing import Final
 
 from kudu_servers.base.flags import Flags
 from kudu_storage.common.version import __version__
-from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.call_log import CallLog, CallRecord
 
 SPANS_WAITING_MAX: Final = 256      # more are dropped
 _LOG_EVERY_S: Final = 5.0          # one stall makes thousands of RPCs slow
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Traces:

@@ -22,7 +22,6 @@ from kudu_servers.base.web_certificate import WebCertificate
 from kudu_servers.security.expiries import Expiries
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
-from kudu_storage.former_names import logger_name
 
 if TYPE_CHECKING:
     import ssl
@@ -30,7 +29,7 @@ if TYPE_CHECKING:
 LIBRARIES: Final = ("jinja2", "prometheus_client", "starlette", "uvicorn")
 CONNECTIONS_MAX: Final = 256
 _GRACE_S: Final = 1
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def _require_libraries() -> None:

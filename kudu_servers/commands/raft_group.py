@@ -79,8 +79,6 @@ def status(client: ReplicaClient, timeout: float, as_json: bool) -> None:
             for path in one.set_aside:
                 click.echo(f"Member {one.name} has set corrupt or torn files aside in {path}")
         click.echo("The group has no leader." if found.leader is None else f"The leader is {found.leader}.")
-    if found.is_healthy and found.probe_index is None:
-        click.echo("warning: the leader runs release 0.5.0, so it was not tested whether the group commits", err=True)
     sys.exit(0 if found.is_healthy else 1)
 
 

@@ -103,8 +103,7 @@ def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
     if running and can_lead and len(voters) >= majority_size(len(survivor.config.voters)):
         yield f"the voters {', '.join(voters)} are a majority, and have their files; start this member"
     for name, view in running.items():
-        # A member of release 0.5.0 does not report the end of its log.
-        if tuple(view.get("last", ())) > survivor.last or view["commit_index"] > survivor.last.index:
+        if tuple(view["last"]) > survivor.last or view["commit_index"] > survivor.last.index:
             yield f"member {name} has a newer log; recover that member"
     for name, error in views.items():
         if isinstance(error, AuthenticationRefused | NotFound):

@@ -21,7 +21,6 @@ from kudu_servers.local.layout import LocalServer, plan_servers, server_names
 from kudu_servers.local.supervisor.handle import Supervisor
 from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout, WrongType
-from kudu_storage.former_names import keeps_former_module
 from kudu_storage.process import own_process
 
 if TYPE_CHECKING:
@@ -33,7 +32,6 @@ _STOP_S: Final = 20.0       # from SIGTERM to SIGKILL
 _LOG_TAIL_BYTES: Final = 2000
 
 
-@keeps_former_module
 class LocalCluster:
     """A cluster of server processes on 127.0.0.1, for tests and experiments.
 

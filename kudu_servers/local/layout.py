@@ -17,14 +17,12 @@ from typing import Final
 
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.former_names import keeps_former_module
 from kudu_storage.fs.files.presence import exists, is_dir
 
 MASTERS_MAX, TSERVERS_MAX, PORT_MAX = 7, 100, 65535
 PORTS_FILE: Final = "cluster.json"
 
 
-@keeps_former_module
 @dataclass(eq=False, repr=False, slots=True)
 class LocalServer:
     """One master or tablet server of a `LocalCluster`, which starts and stops it.

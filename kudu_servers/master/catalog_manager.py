@@ -55,7 +55,6 @@ from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NewerVersion
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.rules import TOMBSTONED
@@ -63,7 +62,7 @@ from kudu_storage.local_replica.replicated.losses import LOSSES
 
 _TICK_S: Final = 1.0
 _CONFIRMATION_S: Final = 5.0        # The client then looks for another leader.
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class CatalogManager:

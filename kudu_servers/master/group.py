@@ -31,7 +31,6 @@ from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, not_l
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RemoteError, RpcError
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
@@ -43,7 +42,7 @@ _CALL_TIMEOUT_S: Final = 5.0
 _BARRIER_S: Final = 3.0
 _CHANGE_TIMEOUT_S: Final = 30.0
 _NETWORK_ERROR: Final = 8       # AppStatusPB.ErrorCode
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class MasterDescription(NamedTuple):

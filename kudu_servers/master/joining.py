@@ -30,7 +30,6 @@ from kudu_servers.master.rules.refusals import MasterError
 from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_storage.errors import InvalidArgument, RpcError, Timeout
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 
 _TIMEOUT_FLAG: Final = "raft_get_node_instance_timeout_ms"
@@ -39,7 +38,7 @@ _PAUSE_S_MAX: Final = 1.0
 _HEARTBEAT_WAIT_S: Final = 1.5      # Tablet servers retry their masters every second.
 _WARNING_INTERVAL_S: Final = 30.0
 SAME_LIST: Final = "the same --master_addresses for all masters"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Joining:

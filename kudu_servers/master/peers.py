@@ -20,10 +20,9 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.master.group import Group
 from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import InvalidArgument, RpcError
-from kudu_storage.former_names import logger_name
 
 _ASK_INTERVAL_S: Final = 0.5
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class PeerCheck:

@@ -22,13 +22,12 @@ from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.errors import RpcError
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import Request, Service, parse_message
 
 _SERVICE: Final = "kudu_storage.RelocationService"
 _TICK_S: Final = 0.5
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Relocation:

@@ -29,7 +29,6 @@ from kudu_servers.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
 from kudu_servers.security.secrets import password_from
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
@@ -44,7 +43,7 @@ _TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_sec
 _BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication (M3)
 _WAIT_S: Final = 3.0        # how long a caller waits for keys that are being generated
 _PAGE_WAIT_S: Final = 9.0   # A page's reader does not retry as a client does, so it waits nearly as long as a page may.
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class ClusterKeys:

@@ -28,22 +28,20 @@ from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import KuduStorageError, Timeout
-from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command, is_erasable
 from kudu_storage.fs.roots import ServerRoots
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
-@keeps_former_module
 @unlisted("base", "catalog_manager", "manager", "tservers")
 class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.
 
     An instance can be started only once. To restart the master, create a new one with the same directories.
     With other masters, it waits for them for as long as it takes, and gets a lost or corrupt catalog from their leader.
-    It treats its process as a `TabletServer` does, and logs to `consensus.master`.
+    It treats its process as a `TabletServer` does, and logs to `kudu_servers.master`.
 
     Args:
         *arguments: Flags as on the command line of `kudu-storage master run`.
@@ -62,11 +60,6 @@ class Master(Server):
         self.base, self.catalog_manager = self._base, CatalogManager(self._base)
         self.tservers = self.catalog_manager.tservers
         self._history = History(self.tservers)
-
-    @property
-    def seat(self) -> CatalogManager:
-        """The name that `catalog_manager` had in 0.2.0."""
-        return self.catalog_manager
 
     @property
     def leader(self) -> Leader | None:

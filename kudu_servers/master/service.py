@@ -38,7 +38,6 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.flags import features_of
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message
@@ -62,7 +61,7 @@ _CALLERS: Final = {
     **dict.fromkeys(("DeleteTable", "RecallDeletedTable", "ListTabletServers", "ListMasters"), Callers.USERS),
     **dict.fromkeys(("ReplaceTablet", "RefreshAuthzCache", "ChangeTServerState", "RemoveMaster", "UnregisterTServer"),
                     Callers.SUPERUSERS)}
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 _Fill = Callable[[Any, Any, Request], Awaitable[None]]
 _Lookup = Callable[[Leader, Any, Any], None]

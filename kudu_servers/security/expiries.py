@@ -10,13 +10,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from kudu_storage.common.certificate_expiry import expiry_warning
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation.certificates import validity_of
 
 CLUSTER_CA: Final = "ipki_ca"
 _REPEAT_S: Final = 86_400
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Expiries:

@@ -24,7 +24,6 @@ from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
 from kudu_storage.errors import BadFormat, Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import MEMBER
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
@@ -41,7 +40,7 @@ INSTALL: Final = "pip install 'kudu-storage[security]'"
 _CERTIFICATE_ADVICE: Final = ("a valid certificate of the cluster's CA, with tls=kudu_storage.Tls(...) or a command's "
                               "--tls_certificate, --tls_key, --tls_ca and --tls_members; a server needs "
                               "--rpc_member_names")
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Keyring:

@@ -17,11 +17,10 @@ import jwt
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import FILE_BYTES_MAX, read_file
 from kudu_storage.errors import AuthenticationRefused, InvalidArgument
-from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.core.codes import RpcCode
 
 _FETCH_S: Final = 10.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class JwtVerifier:

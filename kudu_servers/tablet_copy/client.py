@@ -31,7 +31,6 @@ from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
-from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.pb_container import parse_container
@@ -42,7 +41,7 @@ from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls, check_tls
 from kudu_storage.rpc.options import ConnectionOptions
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class _CanClose(Protocol):
@@ -53,7 +52,6 @@ class _CanClose(Protocol):
 _END_BYTES: Final = 4096
 
 
-@keeps_former_module
 class CopyProgress(NamedTuple):
     """The progress of a tablet copy.
 
@@ -70,7 +68,6 @@ class CopyProgress(NamedTuple):
     bytes_fetched: int
 
 
-@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class CopyOptions:
     """Options of a tablet copy client.
@@ -97,7 +94,6 @@ class CopyOptions:
             raise InvalidArgument(f"a tablet copy option is out of range: {self}")
 
 
-@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class CopyReport:
     """The result of a tablet copy.

@@ -18,16 +18,14 @@ from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread,
 from kudu_servers.tablet_copy.remote import RemoteSource
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
-from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.local_replica.copy.copied_files import CopiedFiles
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 OnEnd = Callable[[str, "CopyReport | KuduStorageError"], None]
 
 
-@keeps_former_module
 class FolderCopier:
     """Runs the tablet copies that peers or tools request of this server.
 

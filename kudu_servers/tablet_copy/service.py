@@ -39,18 +39,16 @@ from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Service, parse_message
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 # A larger superblock is fetched in pieces by clients that can, so that no message holds up the others.
 _SUPERBLOCK_BYTES: Final = PIECE_BYTES_MAX
 
 
-@keeps_former_module
 @dataclass(frozen=True, slots=True)
 class SourceOptions:
     """Limits of a tablet copy source.
@@ -80,7 +78,6 @@ class _Session:
         self.timer: asyncio.TimerHandle | None = None
 
 
-@keeps_former_module
 class TabletCopyService:
     """Serves copies of this server's tablets to other servers.
 

@@ -24,13 +24,12 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import CorruptionError, KuduStorageError, RpcError
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 
 _TIMEOUT_S: Final = 3.0
 _FIRST_DELAY_S: Final = 1.0
 _DELAY_MAX_S: Final = 30.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class CorruptReplicas:

@@ -23,7 +23,6 @@ from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, KuduStorageError, NotFound, ReplicaPresent
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
@@ -56,7 +55,7 @@ from kudu_storage.protos import pb
 from kudu_storage.wal.fill.acknowledged import last_acknowledged
 from kudu_storage.wal.loss_record import read_losses, record_losses
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 # Opening a rowset takes about as long as replaying this many bytes of log.
 _ROWSET_BYTES: Final = 64 << 10
 MASTERS_TABLET: Final = "0" * 32

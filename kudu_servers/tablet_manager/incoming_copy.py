@@ -23,7 +23,6 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.errors import CopyRefused, KuduStorageError, RpcError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.copied_files import CopiedFiles
@@ -31,7 +30,7 @@ from kudu_storage.local_replica.copy.rules import TOMBSTONED
 from kudu_storage.local_replica.replicated.results_file import write_results
 from kudu_storage.protos import pb
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class IncomingCopy:

@@ -46,7 +46,6 @@ from kudu_storage.errors import (
     ReplicaPresent,
     TabletFailed,
 )
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.local_replica.replicated.losses import is_log_corrupt
@@ -55,7 +54,7 @@ from kudu_storage.protos import pb
 # The most concurrent creations, so that the first tablets of a burst run while the last ones wait.
 CREATIONS_MAX: Final = 4
 _REFILL_POLL_S: Final = 1.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class TabletManager:

@@ -38,7 +38,6 @@ from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files import verdict
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.rules import TOMBSTONED
@@ -48,7 +47,7 @@ from kudu_storage.local_replica.replicated.losses import LOSSES, Adviser, has_pe
 _ALLOWANCE_BYTES: Final = MIB
 _ACTIONS: Final = {"opening tablet": "open a replica", "creating tablet": "create a replica",
                    "deleting tablet": "delete a replica", "copying tablet": "replace a replica by a tablet copy"}
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class State(IntEnum):

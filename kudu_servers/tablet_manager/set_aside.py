@@ -23,13 +23,12 @@ from kudu_servers.tablet_manager.replica import Host, ManagedReplica
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import BadFrame, KuduStorageError, NoSpace
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import READY
 from kudu_storage.local_replica.copy.log_end import LogEnd
 
 _FIRST_DELAY_S: Final = 1.0
 _DELAY_MAX_S: Final = 60.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class SetAside:

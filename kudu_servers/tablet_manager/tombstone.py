@@ -32,12 +32,11 @@ from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.protos import pb
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Tombstone:

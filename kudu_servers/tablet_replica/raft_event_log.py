@@ -13,11 +13,10 @@ from consensus.raft.effects import Role, RoleChanged
 from consensus.raft.election import Mode
 from consensus.raft.progress import Health
 from consensus.raft.state import State
-from kudu_storage.former_names import logger_name
 
 REPEAT_US: Final = 60_000_000
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class RaftEventLog:

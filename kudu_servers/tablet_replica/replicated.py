@@ -48,12 +48,11 @@ from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.process.tracebacks import drop_tracebacks
 from kudu_storage.tablet.stores.schema_caches import clear_schema_caches
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 # How often a waiting reader requests safe time again: its timestamp may have been ahead of the leader's clock.
 ASK_AGAIN_S: Final = 0.1
 # An operation is sent to the peers in one frame, of which this much is reserved for the rest of the request.

@@ -29,7 +29,6 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_clock import LEAP_US_MAX, HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import NoSuchMethod, RemoteError, RpcError, ServerTooBusy, ServerUnavailable
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.core.framing import Method
@@ -40,7 +39,7 @@ _INTERVAL_S: Final = 1.0
 _MASTERS_START_S: Final = 5.0       # when a whole cluster starts, a master may listen this much later
 _RETRY_S: Final = 0.1
 _PEERS_MAX: Final = 8       # that are asked at a time
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class ClockCheck:

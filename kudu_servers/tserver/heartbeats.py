@@ -39,7 +39,6 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.errors import ConnectionLost, KuduStorageError, RpcError
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy
@@ -49,7 +48,7 @@ _REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
 _FULL_EVERY_S: Final = 1800.0
 _LIST_EVERY_S: Final = 30.0         # H4; such a master signs a token for each response
 _PAUSE_S: Final = 0.02              # minimum between heartbeats; doubles with each failure, up to the interval
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Heartbeater:

@@ -20,9 +20,8 @@ from consensus.transport.addresses import join_address, split_address
 from kudu_servers.tserver.heartbeats import Heartbeater
 from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.former_names import logger_name
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Masters:

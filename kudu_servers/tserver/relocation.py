@@ -18,7 +18,6 @@ from kudu_servers.base.server import ServerBase
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import DiskError, InvalidArgument
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.erasure import erase_command
 from kudu_storage.fs.files.checked_json import replace_record
 from kudu_storage.fs.files.kinds import DUPLICATE_UUID
@@ -27,7 +26,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
 from kudu_storage.protos import pb
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def check_not_duplicate(roots: ServerRoots) -> None:

@@ -54,16 +54,14 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
-from kudu_storage.former_names import keeps_former_module, logger_name
 from kudu_storage.fs import Disk
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
 _SESSIONS_MAX: Final = 10_000
 _ACCESS_FLAGS: Final = (ENFORCES, "tserver_inject_invalid_authz_token_ratio")
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
-@keeps_former_module
 @unlisted("keyring", "manager", "send_heartbeats")
 class TabletServer(Server):
     """A tablet server that runs in this process, on the current asyncio event loop.
@@ -71,7 +69,7 @@ class TabletServer(Server):
     An instance can be started only once. To restart the server, create a new one with the same directories.
 
     The server installs no signal handlers, and changes neither the umask nor the limit on open files. It logs to the
-    loggers `consensus.*`, such as `consensus.tserver`, and the storage below it to `kudu_storage.*`.
+    loggers `kudu_servers.*`, and Raft and the storage below it to `consensus.*` and `kudu_storage.*`.
 
     Args:
         *arguments: Flags as on the command line of `kudu-storage tserver run`.

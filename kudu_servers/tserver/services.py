@@ -20,7 +20,6 @@ from kudu_servers.tserver.reports import Reports, status_of
 from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.writes import write_handler
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, ReplicaPresent, Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, STATES, from_message
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
@@ -37,7 +36,7 @@ _ADMIN_FEATURES: Final = (1, 2, 3, 6)
 _DATA_FEATURES: Final = (*_ADMIN_FEATURES, 5, pb.WatchTabletsRequestPB.FEATURE, pb.ScanOrderPB.DESCENDING_SCANS,
                          *pb.WriteConditionsPB.Feature.values(), pb.LeaderReadPB.LEADER_READS)
 _NO_TRANSACTIONS: Final = "this server does not support multi-row transactions"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 _Fill = Callable[[Any, Any], Awaitable[None]]
 
 

@@ -13,7 +13,7 @@ import click
 # The CPU features that determine the choice of engines.
 _CPU_FEATURES = ("sse4_2", "pclmulqdq", "vpclmulqdq", "avx2", "avx512f", "crc32", "pmull")
 _NEEDED = ("click", "cramjam", "lz4", "protobuf")
-_OPTIONAL = ("numpy", "pandas", "polars", "pyarrow", "rich",
+_OPTIONAL = ("numpy", "pandas", "polars", "pyarrow",
              "cryptography", "pyjwt",                                   # the extra `security`
              "jinja2", "prometheus-client", "starlette", "uvicorn",     # `pages`
              "gssapi")                                                  # `kerberos`

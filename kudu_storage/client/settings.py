@@ -28,10 +28,6 @@ class ClientSettings:
     strict_values: bool | None = None
     tls: Tls | None = None
 
-    def __getattr__(self, name: str) -> None:
-        if name not in ("strict_values", "tls"):        # The pickles of earlier releases lack these.
-            raise AttributeError(name)
-
     def shared_client(self) -> Client:
         """Return a client with these settings, the same one while it is in use. Raises KuduBadStatus."""
         if self.has_jwt:

@@ -96,7 +96,7 @@ if TYPE_CHECKING:
     from kudu_storage.query.source import Source
     from kudu_storage.table.protocols import TableProtocol
 
-_log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
+_log = get_logger(__name__)
 _Path = str | os.PathLike[str]
 
 
@@ -114,7 +114,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     _new_operation: Callable[..., WriteOperation]
     _takes_plain_rows = True
 
-    def __init__(self, backend: TabletBackend, *_former: None) -> None:
+    def __init__(self, backend: TabletBackend) -> None:
         self.path = backend.path
         """The tablet's directory."""
         self.tablet_id = backend.tablet_id
@@ -123,11 +123,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         self._writable = backend.writable
         self._is_read_only = self._writable is None
         self._new_operation = backend.new_operation     # A method here would add a call to each row of a session.
-
-    @classmethod
-    def _holding(cls, backend: LocalTabletBackend) -> Self:
-        """A subclass's constructor may name the seven arguments of earlier releases, to pass them on."""
-        return cls(backend, None, None, None, None, None, None)
 
     def _refusal(self, what: str) -> KuduStorageError:
         return self._backend.refusal(what)
@@ -195,7 +190,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                 roots, fs_metadata_dir, options, timeout, is_new=True, must_create=True, schema=schema,
                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
                 fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet))
-        return create_local(partial(open_local, cls._holding, roots, disk, options), roots, schema, table_name,
+        return create_local(partial(open_local, cls, roots, disk, options), roots, schema, table_name,
                             tablet_id, history_seconds, fs_target_data_dirs_per_tablet, disk, options)
 
     @classmethod
@@ -314,13 +309,13 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             if read_only:
                 return Tablet(_open_read_only(roots, tablet_id, table_name, schema, options))
             if schema is None:
-                return open_local(cls._holding, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id)
+                return open_local(cls, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id)
             found = find(roots, tablet_id, table_name)
             if found is None:
                 return cls.create(path, schema, table_name="table" if table_name is None else table_name,
                                   tablet_id=tablet_id, fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir,
                                   disk=disk, **options)
-            return open_local(cls._holding, roots, disk, options, found, schema)
+            return open_local(cls, roots, disk, options, found, schema)
 
     def refresh(self) -> None:
         """Update a tablet opened with `read_only=True` to see later writes. A writable tablet always sees them."""
@@ -358,7 +353,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         """Do nothing, because the backend has the finalizer. A subclass's finalizer may call this one."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return SharedTablet, self._backend.arguments_to_pickle()
+        return _unpickled, self._backend.arguments_to_pickle()
 
     def __repr__(self) -> str:
         return repr(self._backend)
@@ -776,14 +771,11 @@ class TableAlterer(SchemaAlterer):
         return self._tablet
 
 
-def SharedTablet(*arguments: Any) -> Tablet:
-    """Open a shared tablet from its pickle. The pickles of earlier releases have this name too."""
+def _unpickled(*arguments: Any) -> Tablet:
+    """Open a shared tablet from its pickle."""
     from kudu_storage.embedded.shared.backend import SharedTabletBackend
 
     return Tablet(SharedTabletBackend(*arguments))
-
-
-SharedTablet.__module__ = "kudu_storage.embedded.shared.tablet"     # Workers of release 0.5 can load this name.
 
 
 def column_of(schema: Schema, column: str | int) -> Column:

@@ -26,7 +26,6 @@ from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
 from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
-from kudu_storage.former_names import logger_name
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
@@ -34,7 +33,7 @@ from kudu_storage.rpc.negotiation.tls import try_handshake_between
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions
 
 MEMBER: Final = "member"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Loaded(NamedTuple):

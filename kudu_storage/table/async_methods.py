@@ -29,7 +29,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch
 from kudu_storage.table.key_ranges import RangeArguments
-from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, arrow_operation, checked_report, summary
+from kudu_storage.table.methods import ERROR_LIMIT, At, OnError, check_on_error, checked_report, summary
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
@@ -292,12 +292,12 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
     @coroutine_function
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
                     timeout: Duration | None = None,
-                    error_limit: int = ERROR_LIMIT, **former_names: str) -> Coroutine[Any, Any, WriteReport]:
+                    error_limit: int = ERROR_LIMIT) -> Coroutine[Any, Any, WriteReport]:
         """Apply one operation for each row of a data frame or Arrow stream.
 
         The timeout is for each batch, also of the earlier writes that this one waits for.
         """
-        return self._in_turn(lambda: self._apply_arrow(data, op, on_error, timeout, error_limit, former_names), timeout)
+        return self._in_turn(lambda: self._apply_arrow(data, op, on_error, timeout, error_limit), timeout)
 
     @coroutine_function
     def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
@@ -331,9 +331,9 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
         values = copied_containers(dict(values)) if isinstance(values, Mapping) else values
         return self._in_turn(lambda: self._change(RowOp.UPDATE, where, values, timeout), timeout)
 
-    async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: Duration | None, error_limit: int,
-                           former_names: dict[str, str]) -> WriteReport:
-        op = arrow_operation(op, on_error, former_names)
+    async def _apply_arrow(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,
+                           error_limit: int) -> WriteReport:
+        check_on_error(on_error)
         return checked_report(await self._write_arrow(data, op, timeout, error_limit), on_error)
 
     def _summarized(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,

@@ -267,8 +267,7 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
         return rows.written_count
 
     def apply_arrow(self, data: Any, op: str = "upsert", *, on_error: OnError = "raise",
-                    timeout: Duration | None = None,
-                    error_limit: int = ERROR_LIMIT, **former_names: str) -> WriteReport:
+                    timeout: Duration | None = None, error_limit: int = ERROR_LIMIT) -> WriteReport:
         """Apply one operation for each row of a data frame or Arrow stream. They are durable and readable on return.
 
         Args:
@@ -277,7 +276,6 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
             on_error: "raise" raises RowErrors if rows were rejected, and "collect" returns their errors in the report.
             timeout: Seconds to wait for each batch. By default a tablet has no limit, and a cluster's table has 30.
             error_limit: The number of row errors to keep.
-            **former_names: `kind` is another name of `op`.
 
         Raises:
             InvalidArgument: The columns or a value do not fit. Earlier rows are written, and the error says how many.
@@ -286,7 +284,7 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
         """
         if self._is_read_only:
             raise self._refusal("apply_arrow()")
-        op = arrow_operation(op, on_error, former_names)
+        check_on_error(on_error)
         return checked_report(self._write_arrow(data, op, timeout, error_limit), on_error)
 
     def insert_arrow(self, data: Any, *, on_error: OnError = "raise", timeout: Duration | None = None,
@@ -341,13 +339,9 @@ class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict
         return change.row_count
 
 
-def arrow_operation(op: str, on_error: OnError, former_names: dict[str, str]) -> str:
-    """Check the arguments of `apply_arrow()`, and return its operation."""
+def check_on_error(on_error: OnError) -> None:
     if on_error not in ("raise", "collect"):
         raise InvalidArgument(f"unknown on_error mode {on_error!r}", advice='"raise" or "collect"')
-    if unexpected := former_names.keys() - ({"kind"} if op == "upsert" else set()):
-        raise TypeError(f"apply_arrow() got an unexpected keyword argument {min(unexpected)!r}")
-    return former_names.get("kind", op)
 
 
 def checked_report(report: WriteReport, on_error: OnError) -> WriteReport:

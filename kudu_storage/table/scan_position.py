@@ -11,7 +11,6 @@ import re
 import zlib
 
 from kudu_storage.errors import CorruptionError, InvalidArgument
-from kudu_storage.former_names import keeps_former_module
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.schema.schema import Schema
 
@@ -20,7 +19,6 @@ _FORM = re.compile(r"[sd]1\.[0-9a-f]+\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20
                    r"\.([0-9a-f]{8})", re.ASCII)
 
 
-@keeps_former_module
 class ScanPosition(str):
     """The value of `Scanner.position`, for `Scanner.resume()`. It is a str, so it fits into JSON, a URL or a file.
 

@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kudu_storage.cfile.block_source import open_column_file
-from kudu_storage.cfile.dump import value_texts
 from support.files import cfiles
 
 from kudu_storage._native.cfile.block_sink import BlockSink
@@ -28,6 +26,8 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.protos import message_class
+from kudu_storage.tablet.cfile.block_source import open_column_file
+from kudu_storage.tablet.cfile.dump import value_texts
 
 MANIFEST: dict[str, dict[str, Any]] = json.loads((cfiles.GOLDEN / "manifest.json").read_text())
 COLUMNS = [name for name, reported in MANIFEST.items() if reported["rows"]]

@@ -172,7 +172,7 @@ def in_this_process(server: oracle.Server, master: str, disk: RecordingDisk) -> 
 
 def test_a_replica_fails_alone_and_is_re_replicated_from_its_peers(table: Table,
                                                                    caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("INFO", "consensus")
+    caplog.set_level("INFO")
     ours, other, disk = table.cluster.ours[0], Table(table.cluster, "bystander"), RecordingDisk()
 
     def reported(what: str) -> None:

@@ -14,7 +14,7 @@ from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of
 pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 PAGE = (ROOT / "docs/architecture.md").read_text()
 # The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
-OPEN_TO_ALL = ("errors", "included_files", "former_names", "common", "process", "protos", "schema")
+OPEN_TO_ALL = ("errors", "included_files", "common", "process", "protos", "schema")
 FRONT = ""      # a package's own __init__.py and __main__.py
 # Each subpackage and the sibling packages that it may import.
 ARROWS = {
@@ -64,9 +64,6 @@ ARROWS = {
     },
 }
 STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "background", "fs", "wal", "scrub", "rpc"}
-# The documented names of servers in earlier releases. Their stubs are the only files that lead upwards, and only
-# consensus/__init__.py names them, for the classes that it has always exported.
-FORMER_PATHS = {"consensus.local", "consensus.master", "consensus.tablet_copy", "consensus.tserver.server"}
 # What the upper packages take from native modules themselves, because no storage or network package offers it.
 NATIVE_IN = {
     "consensus": {
@@ -134,7 +131,7 @@ def require_no_cycle(graph: Mapping[str, set[str]]) -> None:
 def imports_within(directory: str = "") -> list[tuple[str, str]]:
     """Each module in this directory with each module of this project that it imports."""
     return [(module_of(path), name) for path in SOURCES if ROOT / directory in path.parents
-            for name in sorted(ours_of(path)) if (module_of(path) != "consensus" or name not in FORMER_PATHS)]
+            for name in sorted(ours_of(path))]
 
 
 def require_none(imports: Iterable[tuple[str, str]]) -> None:
@@ -169,11 +166,11 @@ def test_the_three_packages_import_one_way() -> None:
                  if PACKAGES.index(place_of(name)[0]) > PACKAGES.index(place_of(module)[0]))
 
 
-def test_only_the_stubs_of_former_paths_lead_upwards() -> None:
+def test_no_stub_leads_upwards() -> None:
     above = {"kudu_storage": "consensus|kudu_servers", "consensus": "kudu_servers"}
     found = {module_of(path) for package, names in above.items() for path in (ROOT / package).rglob("*.pyi")
              if re.search(rf"^(from|import) ({names})\b", path.read_text(), re.MULTILINE)}
-    assert found == FORMER_PATHS
+    assert not found
 
 
 def test_consensus_imports_only_storage_and_rpc() -> None:

@@ -25,7 +25,6 @@ from kudu_servers.master.rules.rebuilding import BEFORE_REBUILD, PLACEHOLDER, fo
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.sys_catalog import Change, Entry
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.coverage import missing_partitions, overlap, ranges_overlap
@@ -33,7 +32,7 @@ from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashS
 from kudu_storage.schema.schema import Schema
 
 _SERVICE: Final = "kudu.tserver.TabletServerService"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def look_for_lost_tablets(leader: Leader, server: TServer, replicas: Iterable[pb.ReportedTabletPB]) -> None:

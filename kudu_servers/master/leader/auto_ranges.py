@@ -23,11 +23,10 @@ from kudu_servers.master.state.sys_catalog import Entry
 from kudu_storage.admin.ranges.planner import Bounds, Planner
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
-from kudu_storage.former_names import logger_name
 
 _INTERVAL_S: Final = 10.0
 _WARNING_INTERVAL_S: Final = 3600.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 async def run_range_policies(leader: Leader) -> None:

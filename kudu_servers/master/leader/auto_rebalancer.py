@@ -27,11 +27,10 @@ from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
 from kudu_storage.admin.rebalancing.schedule import Schedule
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 
 _BATCH_SIZE: Final = 1000       # tablets; the event loop runs between two batches
 _HEALTH_CHECK_S: Final = 1.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class _Obstacle(Exception):

@@ -31,11 +31,10 @@ from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.state.sys_catalog import Change, Entry
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 
 _BATCH_SIZE: Final = 500     # replicas or entries; the event loop runs between two batches
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB) -> None:

@@ -30,13 +30,12 @@ from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.majority import is_majority
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.rules import NAME_BYTES_MAX
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 async def create_table(leader: Leader, message: pb.CreateTableRequestPB, response: pb.CreateTableResponsePB,

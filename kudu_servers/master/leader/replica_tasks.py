@@ -29,7 +29,6 @@ from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.tservers import TServers
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
@@ -39,7 +38,7 @@ _ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 _FIRST_ELECTION_S: Final = 0.08
 _RETRY_PAUSE_S_MIN, _RETRY_PAUSE_S_MAX = 0.1, 10.0
 _RETRY_FORGOTTEN_S: Final = 60.0
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class ReplicaTasks:

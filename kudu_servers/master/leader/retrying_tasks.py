@@ -22,7 +22,6 @@ from kudu_servers.master.state.tservers import TServer, TServers
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import ConnectionLost, KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
 from kudu_storage.rpc.services import CallRefused
@@ -33,7 +32,7 @@ _CALLS_MAX: Final = 16      # RPCs in flight to one server; a Kudu server queues
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.02, 10.0
 _PAUSE_S_MAX_WHEN_ASKED: Final = 1.0
 _QUIET_FAILURES: Final = 6
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class RetryingTasks:

@@ -30,7 +30,6 @@ from kudu_servers.master.state.retention_clocks import RetentionClocks
 from kudu_servers.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
 from kudu_servers.master.state.tservers import TServers
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.former_names import logger_name
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import Partition
 
@@ -39,7 +38,7 @@ from kudu_storage.schema.partition import Partition
 _OUTCOME_S: Final = 3.0
 _NOTIFY_BATCH_SIZE: Final = 200        # tablets; the event loop runs between two batches
 _OVER: Final = "operation requested can only be executed on a leader master, but this master is no longer the leader"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def new_id() -> bytes:

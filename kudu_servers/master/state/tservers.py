@@ -29,7 +29,6 @@ from kudu_servers.master.rules.refusals import MasterRefusal, quoted
 from kudu_storage.admin.rebalancing.machines import Machines, machine_of
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.process.child_output import CommandFailed, output_of
 from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
@@ -47,7 +46,7 @@ _MAPPING_BYTES_MAX: Final = 4096
 _PROBE_S: Final = 2.0       # less than a connection's own timeout, whose error would look like a refusal
 _REPORT_NUMBERS: Final = 1 << 31        # Sequence numbers wrap around.
 _LOCATION: Final = re.compile(r"/[A-Za-z0-9_./-]{0,255}")
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 class Occupant(Enum):

@@ -70,7 +70,7 @@ from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive
 from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.way_out import LOST_ROWSET, unplanned_advice
 
-_log = get_logger("kudu_storage.embedded_tablet.tablet")       # Users configure it by the name that was released.
+_log = get_logger(__name__)
 
 
 def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: str | None, options: Options,

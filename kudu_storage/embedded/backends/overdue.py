@@ -12,7 +12,6 @@ from typing import Final
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.former_names import logger_name
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.operations import Maintenance
@@ -20,7 +19,7 @@ from kudu_storage.tablet.maintenance.policies import Action, Policy, disk_bytes_
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.short_runs import OPENINGS_MAX
 
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 _MERGE_BYTES_MAX: Final = 8 * MIB
 _UNDO_FILES_MAX: Final = 8      # Each major delta compaction adds one, and only a merge combines them.
 _ACTIONS_MAX: Final = 64

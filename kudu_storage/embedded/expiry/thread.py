@@ -11,13 +11,12 @@ from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread, current_thread
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
-from kudu_storage.former_names import logger_name
 from kudu_storage.process.weak_members import WeakMembers
 
 if TYPE_CHECKING:
     from kudu_storage.embedded.expiry.passes import Expiry
 
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 INTERVAL_MIN_S: Final = 1.0
 INTERVAL_MAX_S: Final = 600.0
 _RETRY_S: Final = 10.0

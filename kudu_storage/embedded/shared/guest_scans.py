@@ -118,8 +118,7 @@ def fetch_range(rows: GuestRows, keys: WantedRange, at: int | None,
     if at is None:
         found = rows.link.ask("short_range", *keys) if timeout_s is None else None
         if found is None:
-            with contextlib.suppress(AttributeError):       # An owner of release 0.6 lacks the request.
-                found = rows.link.call("short_range", *keys)
+            found = rows.link.call("short_range", *keys)
         if found:
             return found[0], found[1]
     scan = _GuestScan(

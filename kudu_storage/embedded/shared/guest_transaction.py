@@ -6,7 +6,6 @@ from typing import Any
 
 from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.guest_rows import GuestRows
-from kudu_storage.errors import Unsupported
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition
 from kudu_storage.table.result import Row, ScanResult, row_type
@@ -40,12 +39,7 @@ class GuestStaging:
         return row and row_type(self._schema)(row)
 
     def scan(self, wanted: Wanted) -> ScanResult:
-        request = "scan_staged" if wanted.bounds == (None, None) else "scan_staged_range"
-        try:
-            result: ScanResult = self._link.call(request, self._handle.id, wanted)
-        except AttributeError:
-            raise Unsupported("the process that owns the shared tablet runs a release without get_range()",
-                              path=self._link.directory, advice="scan(), or upgrade all processes") from None
+        result: ScanResult = self._link.call("scan_staged", self._handle.id, wanted)
         return result
 
     def commit(self) -> None:

@@ -29,9 +29,8 @@ from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_text, transaction_text
 from kudu_storage.embedded.shared.waits import WaitWatch
 from kudu_storage.errors import KuduStorageError, OutcomeUnknown, RequestWithdrawn, TabletClosed
-from kudu_storage.former_names import logger_name
 
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 _PATIENCE_S: Final = 1.0            # for another process to take over, if this one cannot open the files
 
 

@@ -8,7 +8,6 @@ from typing import Any
 from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
-from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, WrongType
 from kudu_storage.process.forks import after_fork_in_child, notice_fork
 from kudu_storage.process.process_end import Finalizer, at_worker_end
@@ -47,13 +46,10 @@ class ProcessLink[S: OwnerService]:
         return service
 
     def status(self) -> dict[str, Any]:
-        """Return the owner's OwnerService.status(). An owner of release 0.4 has none, so only its id is given then."""
+        """Return the owner's OwnerService.status()."""
         if (service := self.local) is not None:
             return service.status()
-        try:
-            return dict(self.link.call("status"))
-        except AttributeError:
-            return {"owner": owner_pid(self.link.directory)}
+        return dict(self.link.call("status"))
 
     def arguments_to_pickle(self) -> Arguments:
         """Raises WrongType for an encrypted tablet, or the error of a closed one."""

@@ -19,8 +19,7 @@ from kudu_storage.embedded.shared._wire import is_plain_pickle, plain_pickle
 from kudu_storage.errors import Unsupported
 
 # Two releases can share a directory if they have the same number. Raise it when a message or a pickled class changes.
-# A new kind of request needs no new number if its sender can do without it: an earlier owner responds with an error.
-PROTOCOL_VERSION: Final = 1
+PROTOCOL_VERSION: Final = 2
 
 REQUEST: Final = 1          # the name of an operation and its arguments
 RESULT: Final = 2
@@ -52,7 +51,7 @@ _VALUES_BY_MODULE: Final = {
     "kudu_storage.table.result": "ScanResult _row",
     "kudu_storage.tablet.maintenance.operations": "Done",
     "kudu_storage.tablet.scans.open_scan": "Wanted",
-    "kudu_storage.tablet.scans.scan_position": "ScanPosition",
+    "kudu_storage.table.scan_position": "ScanPosition",
     "kudu_storage.tablet.scans.scanner": "ScanRequest",
     "kudu_storage.wal.anchors": "AnchorInfo",
     "kudu_storage.wal.consumer_positions": "ConsumerLag",

@@ -31,13 +31,12 @@ from kudu_storage.embedded.shared.guest_server import GuestServer
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.sockets import Socket
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, LogClosed, LogLocked
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.unpatched import original
 
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 _GRACE_S: Final = 3.0           # for guests to come back (O3)
 _OTHER_LOCKS_S: Final = 1.0     # A process that was killed releases its locks one after the other.
 _RESPONSES_S: Final = 0.1       # for the responses to the requests that closing has ended
@@ -265,7 +264,7 @@ class DirectoryOwner:
 
 
 def is_listening(directory: str) -> bool:
-    """Return whether an owner says that it accepts guests (O5). One of release 0.5 never does."""
+    """Return whether an owner says that it accepts guests (O5)."""
     try:
         with LockFile(os.path.join(directory, OWNER_LOCK_NAME), os.O_RDONLY | os.O_NOFOLLOW) as lock:
             return is_locked(lock.fd, _LISTENING_BYTE)

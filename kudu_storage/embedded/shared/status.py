@@ -21,7 +21,7 @@ class DirectoryStatus(NamedTuple):
 
     Attributes:
         owner: Its process id, if this process can see it.
-        services: Service.status() for each tablet. An owner of release 0.4 names none.
+        services: Service.status() for each tablet.
     """
 
     is_shared: bool

@@ -291,8 +291,6 @@ class TabletService(LogService):
     def serve_scan_staged(self, request: GuestRequest, handle: int, wanted: Wanted) -> Aside:
         return Aside(functools.partial(_staged(request, handle).scan, wanted))
 
-    serve_scan_staged_range = serve_scan_staged     # An owner of release 0.6 would ignore the bounds of the other.
-
     def serve_commit(self, request: GuestRequest, handle: int) -> AfterLog | None:
         if request.announcement is not None and self._is_applied(*request.announcement):
             return None

@@ -16,9 +16,8 @@ from typing import Final, Protocol
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
-from kudu_storage.former_names import logger_name
 
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 _TICK_S: Final = 0.5
 _SILENT_TICKS: Final = 4        # They are counted, so that a pause of this process is not taken for the owner's.
 

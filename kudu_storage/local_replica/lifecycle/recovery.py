@@ -11,7 +11,6 @@ from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Unsupported
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.local_replica.lifecycle.log_link import TabletLogLink
 from kudu_storage.protos import pb
@@ -37,7 +36,7 @@ from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, 
 from kudu_storage.wal.log import Log
 
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
-_log = get_logger(logger_name(__name__))
+_log = get_logger(__name__)
 
 
 def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: Log, *,

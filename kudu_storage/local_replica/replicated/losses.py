@@ -9,7 +9,6 @@ from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import CorruptionError, KuduStorageError, MissingSegment, NoSuchBlock, NotFound
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import WALS, segment_sequence
 from kudu_storage.fs.roots import ServerRoots
@@ -17,7 +16,7 @@ from kudu_storage.local_replica.copy.salvage import salvage_tail
 from kudu_storage.protos import pb
 from kudu_storage.wal.fill.torn_tail import UnsyncedLoss, keep_torn_tail
 
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 LOSSES: Final = (CorruptionError, NotFound, NoSuchBlock)
 _REPLACE: Final = ("leave the files as they are, since the replica can be copied from its peers; `kudu-storage cluster "
                    "doctor` says what to do if that does not happen by itself")

@@ -12,14 +12,13 @@ from typing import Final
 from kudu_storage._native.applying.write_results import WriteResults
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import LimitExceeded, NotFound
-from kudu_storage.former_names import logger_name
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.pb_container import container_bytes, read_single
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import pb
 
 _TYPE: Final = "kudu_storage.WriteResultsPB"
-_log = logging.getLogger(logger_name(__name__))
+_log = logging.getLogger(__name__)
 
 
 def read_results(log_directory: str) -> WriteResults:

@@ -485,8 +485,6 @@ class Maintenance:
         self.clean_up()
         return Done("undo_gc", f"rowset {rowset_id}", (rowset_id,))
 
-    forget_undos = delete_ancient_undos     # the name in releases up to 0.3.0
-
     def forget_rowset(self, rowset_id: int) -> Done | None:
         """Drop a rowset if all its rows were deleted before the history mark. Otherwise returns None."""
         with self._step(), self._locked([rowset_id]):

@@ -40,9 +40,6 @@ class PlanItem:
         return {"what": self.what, "bytes": self.bytes, "bound": self.bound}
 
 
-Item = PlanItem     # The pickled plans of release 0.5 have this name.
-
-
 @dataclass(frozen=True, slots=True)
 class Plan:
     """The plan of one action.

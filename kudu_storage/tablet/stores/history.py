@@ -109,9 +109,6 @@ class KeptHistory:
         return f"snapshots from {self.mark}{moment_text(self.mark)} on: {self.why}" if self.mark else "snapshots: all"
 
 
-Age, History = HistoryAge, KeptHistory      # The pickled replay reports of release 0.5 have these names.
-
-
 def moment_text(timestamp: int) -> str:
     """Format a hybrid time as a readable date, to be printed after the number."""
     try:

@@ -105,7 +105,7 @@ class Log(LogAppender):
 
     anchors: AnchorRegistry
 
-    def __init__(self, backend: LogBackend, *_former: None) -> None:
+    def __init__(self, backend: LogBackend) -> None:
         self._overrides_first_index = type(self).first_index is not Log.first_index
         self._backend, self._path = backend, backend.path
         # Only a local backend sets this and `_writer`, with which the most frequent calls go straight to native code.
@@ -238,8 +238,7 @@ class Log(LogAppender):
                 recovered.tablet_id or (tablet_id or os.urandom(16).hex()).encode(), options.codec,
                 recovered.schema if schema is None and recovered.schema is not None else given_schema,
                 SegmentWriter.after(recovered.sequence, recovered.writer))
-            # A subclass's constructor may name the five arguments of earlier releases, to pass them on.
-            return cls(LocalBackend(directory, options, header, recovered), None, None, None, None)
+            return cls(LocalBackend(directory, options, header, recovered))
         except BaseException:
             if directory is not None:
                 directory.close()
@@ -360,8 +359,6 @@ class Log(LogAppender):
             RequestWithdrawn: The timeout has expired, and nothing was appended. It is a WaitTimeout.
             WaitTimeout: The entry is queued, and may still be acknowledged.
         """
-        if timeout is None:     # A program's subclass may not have the argument.
-            return await self.aappend_many([payload])
         return await self.aappend_many([payload], timeout=timeout)
 
     async def aappend_many(self, payloads: Iterable[Any], *, timeout: Duration | None = None) -> Append:
@@ -754,9 +751,6 @@ class SharedLog(Log):
 
     def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
         self._backend.close_for_task(timeout, is_quiet=is_quiet)
-
-
-SharedLog.__module__ = "kudu_storage.wal.shared.log"       # Workers of release 0.5 can load pickles with this name.
 
 
 def _serialised(message: Any) -> bytes:

@@ -44,7 +44,7 @@ from kudu_storage.wal.shared.locks import holder_of
 from kudu_storage.wal.shared.reading import SharedFollower, SharedReading
 from kudu_storage.wal.tail_reader import LogFollower
 
-_log = get_logger("kudu_storage.wal.shared.joined_log")       # Programs configure it by its released name.
+_log = get_logger(__name__)
 
 
 class JoinedBackend(WritableBackend):
@@ -208,19 +208,15 @@ class JoinedBackend(WritableBackend):
 
     # -- consumers -----------------------------------------------------------------------------------------------------
     def consumer_position(self, name: str, from_index: int | None) -> int:
-        def start_index(index: int | None) -> int:
-            self.anchors.restore_floor()
-            return self.start_index(index, self.writer.written_index)
-
         self.require_open()
         self.require_directory()
-        return self.positions.position(name, from_index, start_index)
+        return self.positions.position(name, from_index,
+                                       lambda index: self.start_index(index, self.writer.written_index))
 
     @contextlib.contextmanager
     def idle_consumer(self, name: str) -> Iterator[None]:
         self.require_open()
         with self._files.locks.holding(Lock.RETENTION), super().idle_consumer(name):
-            self.anchors.restore_floor()
             yield
 
     def require_entry(self, index: int, timestamp: int) -> int:

@@ -80,14 +80,6 @@ class SharedAnchors(AnchorRegistry):
             self._page.store(Cell.ANCHOR_FLOOR, floor)
         return lowest
 
-    def restore_floor(self) -> int:
-        """Set the floor to the first index, and return that. The caller holds the lock RETENTION.
-
-        Log GC of release 0.5 ignores the anchors and consumers below the floor.
-        """
-        self._page.store(Cell.ANCHOR_FLOOR, floor := self._first_index())
-        return floor
-
     def __len__(self) -> int:
         others = self._files.participants.others(self._page)
         return super().__len__() + len(self._files.positions.files()) \
@@ -107,7 +99,8 @@ class SharedAnchors(AnchorRegistry):
     def _require_retained(self, index: int) -> None:
         if index < self._page.load(Cell.ANCHOR_FLOOR):
             with self._files.locks.holding(Lock.RETENTION):     # A log GC that has seen the anchor lowers it again.
-                if index < (floor := self.restore_floor()):
+                self._page.store(Cell.ANCHOR_FLOOR, floor := self._first_index())
+                if index < floor:
                     raise Collected(f"cannot anchor operation {index}: log GC has removed the operations below {floor}")
 
     def _show(self) -> None:

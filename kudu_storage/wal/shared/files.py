@@ -27,7 +27,6 @@ from kudu_storage.errors import DiskError, KuduStorageError, LogLocked, Unsuppor
 from kudu_storage.fs.files.byte_locks import is_locked, read_beside_locks
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.fs.files.server_keys import not_encrypted
 from kudu_storage.wal.consumer_positions import recover_position
@@ -39,11 +38,8 @@ from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
 from kudu_storage.wal.log_recovery import Recovered, begun_behind, recover
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.manifest import (
-    MANIFEST_NAME,
-    LogManifest,
     Position,
     read_log_manifest,
-    record_recovery,
     record_start,
 )
 from kudu_storage.wal.missing_log import LOCK_NAME
@@ -52,7 +48,6 @@ from kudu_storage.wal.reader import list_segments, open_segment
 from kudu_storage.wal.retention import RetentionPolicy
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
-from kudu_storage.wal.shared.former_owner import exclude_owners
 from kudu_storage.wal.shared.layout import FORMAT, Cell, Field, Lock, field_of
 from kudu_storage.wal.shared.locks import Locks
 from kudu_storage.wal.shared.mapping import map_page, stop_copy_on_write
@@ -127,7 +122,6 @@ class SharedFiles:
         require_log(self.path, self._opening.create)
         lock_path = os.path.join(self.path, LOCK_NAME)
         self.participants = self._opened.enter_context(contextlib.closing(Participants(self.path)))
-        self._opened.enter_context(exclude_owners(self.path, self.participants.has_others))
         with uninterrupted:
             self.directory = LogDirectory(self.path, self._opening.create, Disk(), is_shared=True)
             self._opened.callback(self.directory.close)
@@ -154,16 +148,6 @@ class SharedFiles:
         if self.directory.key is None and self._opening.key is not None:
             raise not_encrypted(self.path)
         self.settings.admit(self._opening.options, self._opening.tablet_id, self.path)
-        self._supply_manifest()
-
-    def _supply_manifest(self) -> None:
-        """Release 0.5 keeps none, and after a rolling upgrade the log may never be recovered. Syncs fill in the end."""
-        if not exists(path := os.path.join(self.path, MANIFEST_NAME)):
-            with self.locks.holding(Lock.RETENTION, Lock.TAIL):
-                if not exists(path) and not self.page.needs_recovery:
-                    record_recovery(self.path, LogManifest(1, self.page.load(Cell.FIRST_SEQUENCE), 0, Position(),
-                                                           self.page.tail["sequence"], None), self.disk)
-                    self.positions.record()
 
     def _begin(self) -> None:
         """Recover the log as the first process, which can trust nothing in the lock file (J1)."""
@@ -219,10 +203,8 @@ class SharedFiles:
 
     @property
     def retention(self) -> RetentionPolicy:
-        """The strictest policy of the living processes. One of release 0.5 shows its own only in the settings."""
-        settings, own = self.settings, self._opening.options.retention
-        has_other = settings.retention != own and self._is_alive(settings.participant_id)
-        return strictest_policy(self.directory.lock.fd, own, settings.retention if has_other else own)
+        """The strictest policy of the living processes."""
+        return strictest_policy(self.directory.lock.fd, self._opening.options.retention)
 
     def _is_alive(self, other_id: int) -> bool:
         return any(self.page.load(field_of(number, Field.ID)) == other_id
@@ -278,7 +260,7 @@ class SharedFiles:
 
     def close_segment(self) -> None:
         """Close the open segment, if there is one. A process may call it after it has stopped being a participant."""
-        if self.page.tail["file_id"] or self.page.needs_recovery or self._has_unrecorded_gc():
+        if self.page.tail["file_id"] or self.page.needs_recovery:
             with self.locks.holding(Lock.RETENTION, Lock.TAIL):
                 if self.page.load(Cell.FORMAT) == FORMAT and not self.participants.has_others():
                     self._recover(self.settings)
@@ -295,7 +277,7 @@ class SharedFiles:
             self._recover(self.settings)
 
     def _has_unrecorded_gc(self) -> bool:
-        """Whether only the page knows of a log GC, as after that of a process of release 0.5."""
+        """Whether only the page knows of a log GC, as a process of release 0.5 could leave it."""
         first, manifest = self.page.load(Cell.FIRST_SEQUENCE), read_log_manifest(self.path)
         return manifest is not None and manifest.first_sequence < first \
             and any(file.sequence == first for file in list_segments(self.path))

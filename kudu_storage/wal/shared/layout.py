@@ -18,7 +18,7 @@ from kudu_storage._native.wal.page import PAGE_BYTES
 from kudu_storage.wal.lock_space import FIRST_SEQUENCE_OFFSET, PARTICIPANT_BYTES, PARTICIPANTS_OFFSET
 
 # Two releases can share a log if they have the same number. Raise it when the page, a cell or the settings change.
-FORMAT: Final = int.from_bytes(b"kudutl01", "little")
+FORMAT: Final = int.from_bytes(b"kudutl02", "little")
 
 
 class Lock(enum.IntEnum):

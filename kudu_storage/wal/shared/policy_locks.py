@@ -1,7 +1,7 @@
 """The retention policies of a shared log's processes. Log GC follows the strictest of each limit.
 
 A process shows a limit by locking the byte of the lock file that lies so far into the limit's range. That needs no disk
-space, ends with the process, and leaves the file's format as release 0.5 knows it.
+space, and ends with the process.
 """
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def show_policy(fd: int, policy: RetentionPolicy) -> bool:
     return is_stricter
 
 
-def strictest_policy(fd: int, *known: RetentionPolicy) -> RetentionPolicy:
-    """Combine these policies with those that other processes show. Raises OSError, LogClosed."""
-    segments_min = max(_highest(fd, _SEGMENTS_MIN), *(policy.segments_min for policy in known))
-    return RetentionPolicy(segments_min, max(segments_min, *(policy.segments_max for policy in known)),
-                           max(_highest(fd, _MICROSECONDS_MIN) / 1e6, *(policy.seconds_min for policy in known)))
+def strictest_policy(fd: int, own: RetentionPolicy) -> RetentionPolicy:
+    """Combine a policy with those that other processes show. Raises OSError, LogClosed."""
+    segments_min = max(_highest(fd, _SEGMENTS_MIN), own.segments_min)
+    return RetentionPolicy(segments_min, max(segments_min, own.segments_max),
+                           max(_highest(fd, _MICROSECONDS_MIN) / 1e6, own.seconds_min))
 
 
 def _highest(fd: int, start: int) -> int:

@@ -188,7 +188,7 @@ class _DecodedPrinter:
 def truncate_fields(message: Any, length_max: int) -> None:
     """Cut every string and bytes field, at any depth, to `length_max` bytes and mark it (pb_util::TruncateFields)."""
     for field, value in message.ListFields():
-        repeated = _is_repeated(field)
+        repeated = field.is_repeated
         if field.cpp_type == _CPP_MESSAGE:
             for inner in value if repeated else (value,):
                 truncate_fields(inner, length_max)
@@ -197,11 +197,6 @@ def truncate_fields(message: Any, length_max: int) -> None:
             if any(len(v) > length_max for v in values):
                 _set_strings(message, field, [v[:length_max] + _TRUNCATED if len(v) > length_max else v
                                               for v in values])
-
-
-def _is_repeated(field: Any) -> bool:
-    newer = getattr(field, "is_repeated", None)     # protobuf 6.31; `label` is deprecated since
-    return bool(newer) if newer is not None else field.label == field.LABEL_REPEATED
 
 
 def _as_bytes(value: str | bytes) -> bytes:

@@ -113,7 +113,7 @@ def test_info_as_json_names_version_build_engines_and_packages() -> None:
     assert found["build"]["cython"].count(".") == 2 and isinstance(found["build"]["debug"], bool)
     assert found["python"].endswith(".".join(map(str, sys.version_info[:3])))
     assert found["packages"]["protobuf"] == metadata.version("protobuf")
-    assert set(found["optional_packages"]) >= {"pyarrow", "pandas", "polars", "rich"}
+    assert set(found["optional_packages"]) >= {"pyarrow", "pandas", "polars"}
     assert set(found["optional_packages"]) >= {"cryptography", "pyjwt", "starlette", "gssapi"}
 
 

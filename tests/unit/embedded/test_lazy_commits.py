@@ -15,11 +15,11 @@ import kudu_storage
 from kudu_storage import Tablet, archive, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.background import threads
-from kudu_storage.bootstrap import replay
 from kudu_storage.changes import Upserted
 from kudu_storage.cli.main import root
 from kudu_storage.embedded.backends import log_sink
 from kudu_storage.errors import NoSpace, RowErrors
+from kudu_storage.replay import replay
 
 SCHEMA = schema_of({"id": "int64 key", "n": "int64"})
 BEFORE = [(1, 1), (2, 2)]

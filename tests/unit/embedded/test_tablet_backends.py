@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import inspect
-import pickle
 import weakref
 
 import pytest
@@ -86,19 +85,3 @@ def test_a_read_only_tablet_names_the_method_that_it_refuses(tmp_path):
             for name in names.split():
                 with pytest.raises(ReadOnly, match=name):
                     getattr(view, name)(*[None] * count)
-
-
-@pytest.mark.real_time
-@pytest.mark.parametrize("module", [b"kudu_storage.shared.tablet", b"kudu_storage.embedded.shared.tablet"])
-def test_an_earlier_pickle_of_a_shared_tablet_loads(tmp_path, module):
-    with Tablet.create(tmp_path, SCHEMA, shared=True) as tablet:
-        tablet.insert((1, 2))
-        arguments = pickle.dumps(tablet, 0).partition(b"kudu_storage.embedded.shared.tablet\nSharedTablet\n")[2]
-        with pickle.loads(b"c" + module + b"\nSharedTablet\n" + arguments) as loaded:
-            assert isinstance(loaded, Tablet) and loaded.get(1) == (1, 2)
-
-
-def test_the_logger_of_opening_keeps_its_name(tmp_path, caplog):
-    Tablet.create(tmp_path, SCHEMA).close()
-    Tablet.open(tmp_path, history_seconds=5).close()
-    assert [record.name for record in caplog.records] == ["kudu_storage.embedded_tablet.tablet"]

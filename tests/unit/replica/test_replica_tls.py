@@ -119,7 +119,7 @@ async def test_a_replica_without_a_members_certificate_stays_outside_and_says_wh
 @in_loop
 async def test_certificates_and_the_ca_are_renewed_without_a_restart(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(replica_module, "TLS_REFRESH_S", 0.05)
-    caplog.set_level("INFO", "consensus.replica.tls")
+    caplog.set_level("INFO", "kudu_storage.rpc.certificate_files")
     tls = tls_of(tmp_path, "app")
     async with Secured(tmp_path, "a") as group:
         (tmp_path / "db-a.tls/rpc_private_key_file").write_text("half written")

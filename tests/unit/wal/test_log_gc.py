@@ -105,7 +105,7 @@ def test_what_can_be_read_after_a_killed_log_gc_can_be_retained(holder, first_se
             log.reset_consumer("old", log.first_index)
         elif holder == "anchor":
             log.anchor(log.first_index, "audit")
-        assert holder == "earlier anchor" or page.load(Cell.ANCHOR_FLOOR) == first_sequence
+        assert holder != "anchor" or page.load(Cell.ANCHOR_FLOOR) == first_sequence
         assert other.gc().segments == first_sequence - 1
         assert len(list(log.read())) == len(list(tmp_path.glob("wal-*"))) == 7 - first_sequence
 

@@ -1,21 +1,19 @@
-"""A program's subclass of Log sees the calls that one public method makes of another, and its old pickles work."""
+"""A program's subclass of Log sees the calls that one public method makes of another."""
 from __future__ import annotations
 
 import asyncio
-import pickle
 import weakref
 
 import pytest
 
 from kudu_storage import Log
 from kudu_storage.errors import Collected
-from kudu_storage.wal.options import LogOptions
 
 
 class Recording(Log):
-    def __init__(self, directory, options, header, recovered, writer) -> None:
+    def __init__(self, backend) -> None:
         self.used: set[str] = set()
-        super().__init__(directory, options, header, recovered, writer)
+        super().__init__(backend)
 
     def __getattribute__(self, name: str):
         if not name.startswith("_") and hasattr(Log, name):
@@ -74,13 +72,3 @@ def test_a_reader_keeps_its_log_alive_and_nothing_else_does(tmp_path, reader_of)
     del reader
     assert reference() is None
     Log.open(tmp_path).close()
-
-
-def test_a_log_from_a_pickle_with_fewer_options_can_be_pickled_again(tmp_path, monkeypatch):
-    state_of = LogOptions.__getstate__
-    with Log.open(tmp_path, create=True, shared=True) as log, monkeypatch.context() as patch:
-        patch.setattr(LogOptions, "__getstate__", lambda options: state_of(options)[:11])       # as in 0.5.0
-        old = pickle.dumps(log)
-    assert b"kudu_storage.wal.shared.log" in old
-    with pickle.loads(old) as loaded, pickle.loads(pickle.dumps(loaded)) as again:
-        assert again.append(b"a").wait().last_index == 1

@@ -19,7 +19,7 @@ from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Log, Tablet
-from kudu_storage.embedded.tablet import SharedTablet
+from kudu_storage.embedded.shared.backend import SharedTabletBackend
 from kudu_storage.errors import DiskError, WrongType
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.wal import log_directory
@@ -67,7 +67,8 @@ def test_a_guest_may_know_the_data_directories_by_other_paths(tmp_path):
         backend = owner._backend
         arguments = {**backend._membership.link.arguments, "tablet_id": None, "table_name": "pets",
                      "fs_data_dirs": ["/no/such/mount"]}
-        with SharedTablet(backend.roots, owner.path, arguments, backend._log_options, 1000, WAIT_S) as guest:
+        joined = SharedTabletBackend(backend.roots, owner.path, arguments, backend._log_options, 1000, WAIT_S)
+        with Tablet(joined) as guest:
             assert guest.table_name == "pets"
 
 

@@ -233,12 +233,12 @@ def test_a_logging_handler_may_use_the_tablet_that_the_record_is_about(tmp_path)
 
     path, errors, handler = tmp_path / "table", [], Spool()
     with Tablet.create(path, people_schema(), shared=True) as owner, Tablet.open(path, shared=True) as guest:
-        logging.getLogger("kudu_storage.shared.link").addHandler(handler)
+        logging.getLogger("kudu_storage.embedded.shared.link").addHandler(handler)
         try:
             path.rename(tmp_path / "away")
             owner.close()
             wait_until(lambda: bool(errors))
         finally:
-            logging.getLogger("kudu_storage.shared.link").removeHandler(handler)
+            logging.getLogger("kudu_storage.embedded.shared.link").removeHandler(handler)
         (tmp_path / "away").rename(path)
         assert guest.count() == 0
