@@ -23,6 +23,7 @@ from weakref import WeakKeyDictionary
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
+from kudu_storage.process.temporary_files import private_path
 from kudu_storage.query.binary_strings import BinaryStrings
 from kudu_storage.query.ddl.refusals import may_be_refused, refuse
 from kudu_storage.query.dispatch import Dispatcher, Remainder
@@ -66,7 +67,7 @@ class Database:
         """Without `may_spill` it writes no temporary files, which would hold encrypted tables in plaintext."""
         # Python's variables are not tables here: DuckDB would look for them in this module's frames.
         self.root = import_duckdb().connect(config={"python_enable_replacements": False,
-                                                    **({} if may_spill else {"temp_directory": ""})})
+                                                    "temp_directory": (may_spill and private_path()) or ""})
         self._pid, self.may_spill = os.getpid(), may_spill
         # A time without a zone is in UTC, as in schema/cell_rules.py. DuckDB refuses this setting in `config`.
         self.root.execute("SET GLOBAL TimeZone = 'UTC'")

@@ -1,8 +1,7 @@
 """A scan's position as plain text, from which another scan can resume. Pure.
 
 Its holder must not be able to choose an earlier snapshot, so it is signed with a secret: the random ID of the table,
-which all replicas and processes know. The signature stands where release 0.7 had the tablet's ID, because the owner and
-the guests of a shared tablet send each other positions, and may be of different releases.
+which all replicas and processes know.
 """
 from __future__ import annotations
 

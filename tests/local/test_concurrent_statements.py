@@ -20,7 +20,6 @@ from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster import write_conditions
-from kudu_storage.embedded.shared import messages
 from kudu_storage.errors import KuduTimedOut, RowErrors, Unsupported
 from kudu_storage.table import row_changes
 
@@ -28,8 +27,8 @@ pytestmark = pytest.mark.simulated_servers
 COLUMNS = {"id": "int64 key", "n": "int64", "owner": "string"}
 NUMBERS = itertools.count()
 KINDS = ["tablet", "guest", "cluster"]
-# These take conditions only one by one, as release 0.7 does.
-EARLIER = ["guest of 0.7", "cluster of 0.7"]
+# It takes conditions only one by one, as release 0.7 does.
+EARLIER = ["cluster of 0.7"]
 
 
 @pytest.fixture(scope="module")
@@ -59,10 +58,7 @@ def create(request, tmp_path, monkeypatch):
                                                           **options).fetchall()[0][0]
         return table
 
-    if request.param == "guest of 0.7":
-        monkeypatch.setattr(messages, "_VALUES", {value for value in messages._VALUES if value[1] != "ExpectedRows"})
-        monkeypatch.setattr(messages, "_found", {})
-    elif request.param == "cluster of 0.7":
+    if request.param == "cluster of 0.7":
         monkeypatch.setattr(write_conditions, "_EXPECTED_ROWS", 2999)
     with contextlib.ExitStack() as stack:
         yield create

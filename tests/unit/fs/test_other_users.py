@@ -104,3 +104,15 @@ def test_a_rebuilt_tablet_and_exports():
     rebuild("store", "rebuilt")
     succeeds("replay", "store", "--out", "rows.csv")
     assert readers_of("rebuilt") == readers_of("rows.csv") == {"group"}
+
+
+@pytest.mark.frames
+@pytest.mark.slow
+def test_what_sql_spills(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with Tablet.open("store", create=SCHEMA) as tablet:
+        tablet.sql("SET memory_limit = '20MB'; SET threads = 1")
+        tablet.sql("CREATE TEMP TABLE large AS SELECT md5(range::VARCHAR) AS text FROM range(1_000_000)")
+        (spilled,) = tmp_path.glob("kudu-storage.*")
+        assert list(spilled.glob("*/*.tmp")) and spilled.stat().st_mode & 0o777 == 0o700
+    assert sorted(os.listdir()) == [spilled.name, "store"]
