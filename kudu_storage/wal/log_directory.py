@@ -14,9 +14,8 @@ from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
 from kudu_storage.fs.files.layout import WALS
-from kudu_storage.fs.files.permissions import is_open_to_others
 from kudu_storage.fs.files.presence import status_of
-from kudu_storage.fs.files.rights import Rights, disk_for_owner_of
+from kudu_storage.fs.files.rights import Rights, disk_for_owner_of, is_open_to_others
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.wal.lock_space import reserve_lock_space
 from kudu_storage.wal.missing_log import LOCK_NAME, no_log

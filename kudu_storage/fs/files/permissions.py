@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.errors import DiskError
-from kudu_storage.fs.files.rights import Rights
+from kudu_storage.fs.files.rights import Rights, is_open_to_others
 
 _SEARCH: Final = 0o1
 
@@ -73,11 +73,6 @@ def keep_others_out(directory: str | os.PathLike[str]) -> None:
     with contextlib.suppress(OSError):      # It is another user's, who decides that.
         if is_open_to_others(mode := os.stat(directory).st_mode):
             os.chmod(directory, stat.S_IMODE(mode) & ~stat.S_IRWXO)
-
-
-def is_open_to_others(directory_mode: int) -> bool:
-    """Return whether other users can enter a directory, except one that they may write, which is shared on purpose."""
-    return directory_mode & (stat.S_IXOTH | stat.S_IWOTH) == stat.S_IXOTH
 
 
 def give_away(file: str | os.PathLike[str] | int, model: Permissions) -> None:

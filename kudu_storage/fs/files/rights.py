@@ -99,6 +99,11 @@ class Rights(NamedTuple):
             _ACL_ENTRY.pack(tag, replaced.get(tag, permissions & _WRITE), who) for tag, permissions, who in entries)
 
 
+def is_open_to_others(directory_mode: int) -> bool:
+    """Return whether other users can enter a directory, except one that they may write, which is shared on purpose."""
+    return directory_mode & (stat.S_IXOTH | stat.S_IWOTH) == stat.S_IXOTH
+
+
 _disks: Final[dict[Rights, InheritingDisk]] = {}        # The tablets of a file system must use the same object.
 
 

@@ -12,6 +12,7 @@ from support.replicas.replica_process import free_addresses
 
 from consensus import RaftReplica, StateMachine
 from kudu_storage import Log, Tablet, archive, rebuild, schema_of
+from kudu_storage.directories import Directories
 
 SECRET = "s3cr3t"
 SCHEMA = schema_of({"id": "int64 key", "text": "string"})
@@ -110,9 +111,10 @@ def test_a_rebuilt_tablet_and_exports():
 @pytest.mark.slow
 def test_what_sql_spills(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    with Tablet.open("store", create=SCHEMA) as tablet:
-        tablet.sql("SET memory_limit = '20MB'; SET threads = 1")
-        tablet.sql("CREATE TEMP TABLE large AS SELECT md5(range::VARCHAR) AS text FROM range(1_000_000)")
+    write_tablet("store")
+    with Directories("store") as found, found.duckdb() as connection:
+        connection.execute("SET memory_limit = '20MB'; SET threads = 1")
+        connection.execute("CREATE TEMP TABLE large AS SELECT md5(range::VARCHAR) AS text FROM range(1_000_000)")
         (spilled,) = tmp_path.glob("kudu-storage.*")
         assert list(spilled.glob("*/*.tmp")) and spilled.stat().st_mode & 0o777 == 0o700
     assert sorted(os.listdir()) == [spilled.name, "store"]
