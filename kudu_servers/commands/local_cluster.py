@@ -15,6 +15,7 @@ from kudu_servers.base.flags import IGNORED
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import count_of, kept_ports
 from kudu_servers.local.supervisor import KEEP_TABLES
+from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.way_out import command
 
 _MASTER_PORT: Final = 7051
@@ -81,7 +82,7 @@ def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_
 
 
 def _name_if_kept(cluster: LocalCluster) -> None:
-    if cluster.folder.exists():
+    if exists(cluster.folder):
         again = command("up", "--dir", cluster.folder, *([] if cluster.engine == "ours" else ["--engine=real"]))
         click.echo(f"The cluster has a table, so its directory is kept. {again} starts it again.")
 

@@ -7,6 +7,7 @@
      own session, so a signal to the owner's process group spares it.
  K3  When the supervisor is killed, the kernel kills the servers.
 """
+import os
 import shutil
 from pathlib import Path
 from typing import Final
@@ -18,5 +19,5 @@ KEEP_TABLES: Final = "keep-tables"      # A temporary directory with this file s
 
 
 def remove_temporary(directory: Path) -> None:
-    if not ((directory / KEEP_TABLES).exists() and any(directory.glob("tserver-*/tablet-meta/*"))):
+    if not (os.path.exists(directory / KEEP_TABLES) and any(directory.glob("tserver-*/tablet-meta/*"))):
         shutil.rmtree(directory, ignore_errors=True)
